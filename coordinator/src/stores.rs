@@ -37,6 +37,7 @@ pub mod plan;
 mod whole_commits;
 
 pub use keeper::keep;
+pub use whole_commits::{Agreement, Scope};
 
 /// Threads that wait for a folder, or compress.
 const BLOCKING_THREADS_MAX: usize = 16;
@@ -59,6 +60,8 @@ pub struct Ledger {
     reign: Option<Reign>,
     backups: Vec<Backup>,
     log_from_ms: u64,
+    /// The archiver has reported that it lacks no write up to this time. 0: unknown.
+    fresh_ms: u64,
 }
 
 impl Ledger {
@@ -70,6 +73,7 @@ impl Ledger {
             reign: backup::reign(scene.state, scene.set),
             backups: scene.backups().cloned().collect(),
             log_from_ms: retention::log_from_ms(scene),
+            fresh_ms: scene.archive().map_or(0, |it| it.fresh_ms),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use vt_coordinator_core::backup::whole_commits::{Mark, Step};
 use vt_proto::{
-    atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid, participants},
+    atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid, has_receipts, participants},
     gtid::GtidSet,
 };
 use vt_store::{Segment, Transaction};
@@ -11,22 +11,26 @@ use vt_wire::{
     binlog::{
         EventHeader,
         rows::{Rows, TableMap, is_insert, is_xa_prepare},
-        stream::{Event, StreamReader},
+        stream::{Event, Payload, StreamReader},
         xa::XaStatement,
     },
 };
 
-/// Whether the index shows a decision, or what may be the end of a branch. A prepare matters only together with one of them.
+/// Whether the index shows a decision or a receipt, or does not show all that the transaction did. The end of a branch
+/// and a compressed transaction have no tables there.
 pub fn may_be_mark(transaction: &Transaction) -> bool {
     let is_decisions = |name: &String| name.split_once('.') == Some((SCHEMA, DECISIONS));
     transaction.tables.iter().any(is_decisions)
+        || transaction.tables.len() >= Transaction::TABLES_MAX
         || transaction.tables.is_empty() && transaction.statement.is_empty()
 }
 
 /// Takes the segments of one replica set in order.
 #[derive(Default)]
 pub struct Finder {
-    pub marks: Vec<(GtidSet, Mark)>,
+    marks: Vec<(GtidSet, Mark)>,
+    /// The first transaction that could not be read. It may be a mark.
+    unreadable: Option<(GtidSet, Malformed)>,
     seen: GtidSet,
     reader: StreamReader,
     /// The transaction whose first events were read and whose last are still to come.
@@ -41,12 +45,22 @@ impl Finder {
         let mut rest = &segment.events[..];
         for entry in &segment.entries {
             let (events, transaction) = (rest.split_off(..entry.length), &entry.transaction);
-            if self.open != transaction.gtid || starts_transaction(events) {
+            if starts_transaction(events) {
                 (self.reader, self.branch, self.decisions, self.found) = Default::default();
                 drop(self.reader.take(&segment.format));
+            } else if self.open != transaction.gtid {
+                // It began before the first segment, so it is too old to matter.
+                continue;
             }
-            // That fails for a transaction that began before the first segment. It is too old to matter.
-            let is_read = self.read(events.unwrap_or_default()).is_ok();
+            let events = events.ok_or(Malformed("segment shorter than its index says"));
+            let read = events.and_then(|it| self.read(it));
+            let is_read = read.is_ok();
+            if let Err(error) = read
+                && counted.contains(&transaction.gtid)
+            {
+                self.unreadable
+                    .get_or_insert((transaction.gtid.clone(), error));
+            }
             self.open = if is_read && !entry.ends {
                 transaction.gtid.clone()
             } else {
@@ -69,6 +83,15 @@ impl Finder {
         }
     }
 
+    pub fn finish(self) -> anyhow::Result<Vec<(GtidSet, Mark)>> {
+        match self.unreadable {
+            Some((gtid, error)) => {
+                anyhow::bail!("the archived transaction {gtid} cannot be read: {error}")
+            }
+            None => Ok(self.marks),
+        }
+    }
+
     fn read(&mut self, mut events: &[u8]) -> Result<(), Malformed> {
         while !events.is_empty() {
             let length = EventHeader::parse(events)?.length as usize;
@@ -76,62 +99,74 @@ impl Finder {
                 .split_off(..length)
                 .ok_or(Malformed("event cut short"))?;
             let sums = self.reader.has_checksums();
-            match self.reader.take(event)? {
-                Event::Statement { text, .. } => match XaStatement::parse(text) {
-                    Some(XaStatement::Start(name)) => self.branch = Xid::of_logged(name),
-                    Some(XaStatement::Rollback(name)) => {
-                        self.found = Xid::of_logged(name).map(|it| (it.id, Step::Rollback));
-                    }
-                    Some(XaStatement::Commit(name)) => {
-                        self.found = Xid::of_logged(name).map(|it| {
-                            (
-                                it.id,
-                                Step::Commit {
-                                    decider: it.decider,
-                                },
-                            )
-                        });
-                    }
-                    _ => {}
-                },
-                Event::Table { schema, table }
-                    if (schema, table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes()) =>
-                {
-                    self.decisions = Some(TableMap::parse(event, sums)?);
+            let found = self.reader.take(event)?;
+            self.note(&found, event, sums)?;
+            if let Some(mut payload) = Payload::open(event, sums)? {
+                while let Some((found, event)) = payload.next_event()? {
+                    self.note(&found, event, false)?;
                 }
-                Event::Inside if is_xa_prepare(event) => {
-                    self.found = self.branch.take().map(|it| {
-                        (
-                            it.id,
-                            Step::Prepare {
-                                decider: it.decider,
-                            },
-                        )
-                    });
-                }
-                Event::Inside if is_insert(event) => self.read_decision(event)?,
-                _ => {}
             }
         }
         Ok(())
     }
 
-    fn read_decision(&mut self, event: &[u8]) -> Result<(), Malformed> {
+    fn note(&mut self, found: &Event<'_>, event: &[u8], sums: bool) -> Result<(), Malformed> {
+        match *found {
+            Event::Statement { text, .. } => match XaStatement::parse(text) {
+                Some(XaStatement::Start(name)) => self.branch = Xid::of_logged(name),
+                Some(XaStatement::Rollback(name)) => {
+                    self.found = Xid::of_logged(name).map(|it| (it.id, Step::Rollback));
+                }
+                Some(XaStatement::Commit(name)) => {
+                    self.found = Xid::of_logged(name).map(|it| {
+                        (
+                            it.id,
+                            Step::Commit {
+                                decider: it.decider,
+                            },
+                        )
+                    });
+                }
+                _ => {}
+            },
+            Event::Table { schema, table }
+                if (schema, table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes()) =>
+            {
+                self.decisions = Some(TableMap::parse(event, sums)?);
+            }
+            Event::Inside if is_xa_prepare(event) => {
+                self.found = self.branch.take().map(|it| {
+                    (
+                        it.id,
+                        Step::Prepare {
+                            decider: it.decider,
+                        },
+                    )
+                });
+            }
+            Event::Inside if is_insert(event) => self.read_decision(event, sums)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_decision(&mut self, event: &[u8], sums: bool) -> Result<(), Malformed> {
         let Some(table) = &self.decisions else {
             return Ok(());
         };
-        let Some(rows) =
-            Rows::parse(event, self.reader.has_checksums())?.filter(|it| it.table_id == table.id)
-        else {
+        let Some(rows) = Rows::parse(event, sums)?.filter(|it| it.table_id == table.id) else {
             return Ok(());
         };
-        rows.each_image(table, |row| {
-            // Agents insert rows without participants, for transactions that are rolled back.
+        rows.each_partial_image(table, |row| {
+            // Receipts have no participants, nor have the rows of transactions that are rolled back.
             if let [Some(id), Some(sets), ..] = row
                 && !sets.is_empty()
             {
-                let participants = participants(sets);
-                self.found = CommitId::parse(id).map(|id| (id, Step::Decision { participants }));
+                let step = Step::Decision {
+                    participants: participants(sets),
+                    has_receipts: has_receipts(sets),
+                };
+                self.found = CommitId::parse(id).map(|id| (id, step));
             }
             Ok(())
         })
@@ -141,4 +176,102 @@ impl Finder {
 /// A new archiver repeats a transaction from its beginning.
 fn starts_transaction(events: Option<&[u8]>) -> bool {
     events.is_some_and(|it| vt_wire::binlog::stream::Begin::parse(it).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_store::Entry;
+    use vt_wire::binlog::MAGIC;
+
+    use super::*;
+
+    /// MySQL 9.7 wrote a prepare with its receipt, a decision and an XA COMMIT for each of the commits 1 to 4. Their row
+    /// images are FULL, MINIMAL, NOBLOB and MINIMAL, and the last two are compressed.
+    const LOG: &[u8] = include_bytes!("marks/commits.binlog");
+
+    fn gtids(numbers: impl std::fmt::Display) -> GtidSet {
+        let text = format!("1e11fa47-71ca-11e1-9e33-c80aa9429562:{numbers}");
+        text.parse().unwrap()
+    }
+
+    /// One event in each, so that every transaction spans segments.
+    fn segments() -> Vec<Segment> {
+        let (mut rest, mut reader) = (&LOG[MAGIC.len()..], StreamReader::default());
+        let (mut format, mut transaction, mut all) =
+            (Vec::new(), Transaction::default(), Vec::new());
+        while let Ok(header) = EventHeader::parse(rest) {
+            let length = header.length as usize;
+            let event = rest.split_off(..length).unwrap();
+            match reader.take(event).unwrap() {
+                Event::Format => format = event.to_vec(),
+                Event::Between => {}
+                found => {
+                    if let Event::Begin(begin) = found {
+                        transaction.gtid = gtids(begin.id.gno);
+                    }
+                    let (transaction, ends) = (transaction.clone(), !reader.is_inside());
+                    let entries = vec![Entry {
+                        transaction,
+                        length,
+                        ends,
+                    }];
+                    all.push(Segment {
+                        format: format.clone(),
+                        entries,
+                        events: event.to_vec(),
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    fn marks(segments: &[Segment]) -> anyhow::Result<Vec<(u128, Step)>> {
+        let mut finder = Finder::default();
+        for segment in segments {
+            finder.take(segment, &gtids("1-1000"));
+        }
+        let found = finder.finish()?.into_iter();
+        Ok(found.map(|(_, it)| (it.id.0, it.step)).collect())
+    }
+
+    #[test]
+    fn marks_are_found_with_any_row_image_and_in_compressed_transactions() {
+        let steps = [
+            Step::Prepare {
+                decider: "a".parse().unwrap(),
+            },
+            Step::Decision {
+                participants: participants(b"b"),
+                has_receipts: false,
+            },
+            Step::Commit {
+                decider: "a".parse().unwrap(),
+            },
+        ];
+        let expected = Vec::from_iter((1..=4).flat_map(|id| steps.clone().map(|it| (id, it))));
+        assert_eq!(marks(&segments()).unwrap(), expected);
+        assert_eq!(marks(&segments()[2..]).unwrap(), expected[1..]);
+    }
+
+    #[test]
+    fn a_transaction_that_cannot_be_read_is_an_error() {
+        let mut segments = segments();
+        segments[3].events[25] ^= 1;
+        assert!(marks(&segments).is_err());
+    }
+
+    #[test]
+    fn a_decision_may_be_missing_from_a_full_list_of_tables() {
+        for (count, expected) in [(1, false), (Transaction::TABLES_MAX, true)] {
+            let tables = vec!["shop.t".to_owned(); count];
+            assert_eq!(
+                may_be_mark(&Transaction {
+                    tables,
+                    ..Transaction::default()
+                }),
+                expected
+            );
+        }
+    }
 }

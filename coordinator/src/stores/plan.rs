@@ -14,7 +14,7 @@ use vt_store::{Moment, Plan, Shelf, Store, StoreError, Transaction};
 
 use super::{
     Ledger,
-    whole_commits::{Adjustment, Draft, adjustments},
+    whole_commits::{Adjustment, Agreement, Draft, adjustments},
 };
 
 /// Below the time limit of a whole plan, so that a search can still say how far it came.
@@ -30,12 +30,12 @@ pub enum Aim {
     Find(String),
 }
 
-/// Plans the restore of these replica sets, each with the schemas that are restored. With `all`, the ledgers of the whole
-/// cluster, it restores each atomic commit everywhere or nowhere.
+/// Plans the restore of these replica sets, each with the schemas that are restored. With an `agreement`,
+/// it restores each atomic commit everywhere or nowhere.
 pub async fn plan(
     asked: Vec<(Ledger, Vec<String>)>,
     (aim, backup): (Aim, Option<String>),
-    all: Option<Vec<Ledger>>,
+    agreement: Option<Agreement>,
 ) -> anyhow::Result<Vec<wire::RestorePlan>> {
     let (mut drafts, mut plans, backup) = (BTreeMap::new(), Vec::new(), backup.as_deref());
     for (ledger, schemas) in &asked {
@@ -43,9 +43,8 @@ pub async fn plan(
         drafts.insert(ledger.policy.set.clone(), draft);
     }
     let mut adjusted = BTreeMap::new();
-    if let Some(all) = all.filter(|_| drafts.values().all(|it| it.plan.exact)) {
-        let all = all.into_iter().map(|it| (it.policy.set.clone(), it));
-        adjusted = Box::pin(adjustments(drafts.clone(), all.collect(), &aim)).await;
+    if let Some(agreement) = agreement {
+        adjusted = Box::pin(adjustments(drafts.clone(), agreement, &aim)).await?;
     }
     for (ledger, schemas) in &asked {
         let set = &ledger.policy.set;
@@ -107,7 +106,17 @@ impl Ledger {
             }
         };
         let plan = self.plan_from(&store, &shelf, &moment, backup).await?;
-        Ok(Draft { store, plan })
+        Ok(self.drafted(store, plan))
+    }
+
+    pub(super) fn drafted(&self, store: Store, plan: Plan) -> Draft {
+        let is_current = plan.shelf.lineage == self.policy.lineage;
+        let fresh_us = if is_current { self.fresh_ms * 1000 } else { 0 };
+        Draft {
+            store,
+            plan,
+            fresh_us,
+        }
     }
 
     async fn plan_from(
@@ -125,7 +134,9 @@ impl Ledger {
 
     async fn finish(
         &self,
-        Draft { store, mut plan }: Draft,
+        Draft {
+            store, mut plan, ..
+        }: Draft,
         adjustment: Adjustment,
         (aim, backup): (&Aim, Option<&str>),
         schemas: &[String],

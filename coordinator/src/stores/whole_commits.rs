@@ -1,11 +1,13 @@
 //! Makes the restore of a replica set agree with those of all replica sets that it shares atomic commits with, whether
 //! they are restored in the same request, in another, or never. `vt_coordinator_core::backup::whole_commits` decides.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use vt_coordinator_core::backup::whole_commits::{Cut, Log, MARGIN_US, cuts};
+use vt_coordinator_core::backup::whole_commits::{
+    Cut, Log, MARGIN_US, Step, cuts, earlier_start_us,
+};
 use vt_proto::{gtid::GtidSet, ids::ReplicaSetName};
-use vt_store::{Moment, Plan, Store};
+use vt_store::{Excerpt, Moment, Plan, Store};
 
 use super::{
     Ledger,
@@ -18,6 +20,26 @@ use super::{
 pub struct Draft {
     pub store: Store,
     pub plan: Plan,
+    /// The archiver has reported that it lacks no write up to this time. 0: unknown.
+    pub fresh_us: u64,
+}
+
+/// What a restore has to agree with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The other shards of its keyspace.
+    Keyspace,
+    /// The restores of all replica sets.
+    Cluster,
+    /// The same, but it must end exactly where it was told to.
+    Exact,
+}
+
+pub struct Agreement {
+    pub scope: Scope,
+    /// Of all replica sets that have backups.
+    pub ledgers: Vec<Ledger>,
+    pub accepts_partial_commits: bool,
 }
 
 /// What a plan has to change.
@@ -38,20 +60,30 @@ impl Draft {
         (last, self.plan.next.as_ref().map_or(last, |it| it.time_us))
     }
 
-    async fn marks(&self, window: (u64, u64)) -> anyhow::Result<(Vec<GtidSet>, Log)> {
+    async fn marks(&self, excerpt: &Excerpt) -> anyhow::Result<(Vec<GtidSet>, Log)> {
         let mut finder = Finder::default();
         let take = |segment: &_, counted: &_| finder.take(segment, counted);
-        Box::pin(
-            self.store
-                .read_between(&self.plan.shelf, window, may_be_mark, take),
-        )
-        .await?;
-        let (gtids, marks): (Vec<_>, Vec<_>) = finder.marks.into_iter().unzip();
+        Box::pin(self.store.read_excerpt(excerpt, take)).await?;
+        let (gtids, marks): (Vec<_>, Vec<_>) = finder.finish()?.into_iter().unzip();
         let restored = gtids
             .iter()
             .take_while(|it| self.plan.target.contains(it))
             .count();
-        Ok((gtids, Log { marks, restored }))
+        let archived_until_us = excerpt.archived_until_us.max(self.fresh_us);
+        Ok((
+            gtids,
+            Log {
+                marks,
+                restored,
+                archived_until_us,
+            },
+        ))
+    }
+
+    /// For how long before the end of its backup nothing was archived.
+    fn unarchived_us(&self, excerpt: &Excerpt) -> u64 {
+        let until_us = excerpt.archived_until_us.max(self.fresh_us);
+        (self.plan.base.end_ms * 1000).saturating_sub(until_us)
     }
 
     async fn adjustment(
@@ -94,71 +126,163 @@ impl Draft {
     }
 }
 
-/// `drafts` has the replica sets that were asked for, `ledgers` all that have backups.
+type BySet<T> = BTreeMap<ReplicaSetName, T>;
+
+/// What the archives have around the ends of the drafts.
+#[derive(Default)]
+struct Reading {
+    logs: BySet<Log>,
+    /// Of the marks in `logs`.
+    gtids: BySet<Vec<GtidSet>>,
+}
+
+struct Search<'a> {
+    aim: &'a Aim,
+    scope: Scope,
+    /// Those that were asked for, and those that share commits with them.
+    drafts: BySet<Draft>,
+    ledgers: BySet<Ledger>,
+    /// Why a commit may be restored in part.
+    doubts: BTreeSet<String>,
+    unavailable: BySet<String>,
+}
+
+/// `drafts` has the replica sets that were asked for. Fails if a commit may be restored in part, unless that is accepted.
 pub async fn adjustments(
-    mut drafts: BTreeMap<ReplicaSetName, Draft>,
-    mut ledgers: BTreeMap<ReplicaSetName, Ledger>,
+    drafts: BySet<Draft>,
+    agreement: Agreement,
     aim: &Aim,
-) -> BTreeMap<ReplicaSetName, Adjustment> {
+) -> anyhow::Result<BySet<Adjustment>> {
     let asked = Vec::from_iter(drafts.keys().cloned());
-    let (mut notes, mut missing) = (Vec::new(), Vec::new());
-    let adjusted = async {
-        loop {
-            let spans = || drafts.values().map(Draft::span_us);
-            let end_us = spans().map(|it| it.0).min().unwrap_or(0);
-            let window = (
-                end_us.saturating_sub(MARGIN_US),
-                spans().map(|it| it.1).max().unwrap_or(0) + MARGIN_US,
-            );
-            let (mut gtids, mut logs) = (BTreeMap::new(), BTreeMap::new());
-            for (set, draft) in &drafts {
-                let (found, log) = draft.marks(window).await?;
-                gtids.insert(set.clone(), found);
-                logs.insert(set.clone(), log);
-            }
-            let known = drafts.len();
-            for set in logs
-                .values()
-                .flat_map(|it| &it.marks)
-                .flat_map(|it| it.sets())
-            {
-                if drafts.contains_key(set) || missing.contains(set) {
-                    continue;
-                }
-                match Box::pin(related(ledgers.remove(set), aim, end_us)).await {
-                    Ok(draft) => drop(drafts.insert(set.clone(), draft)),
-                    Err(error) => {
-                        notes.push(format!(
-                            "transactions that also wrote to {set} may be restored in part: {error}"
-                        ));
-                        missing.push(set.clone());
-                    }
-                }
-            }
-            if drafts.len() > known {
+    let ledgers = agreement.ledgers.into_iter();
+    let mut search = Search {
+        aim,
+        scope: agreement.scope,
+        drafts,
+        ledgers: ledgers.map(|it| (it.policy.set.clone(), it)).collect(),
+        doubts: BTreeSet::new(),
+        unavailable: BySet::new(),
+    };
+    let adjusted = Box::pin(search.adjust(&asked)).await;
+    let mut doubts = Vec::from_iter(search.doubts);
+    doubts.extend(adjusted.as_ref().err().map(ToString::to_string));
+    let mut all = adjusted.unwrap_or_default();
+    if !doubts.is_empty() {
+        let note = format!(
+            "transactions across replica sets may be restored in part: {}",
+            doubts.join("; ")
+        );
+        anyhow::ensure!(
+            agreement.accepts_partial_commits,
+            "{note}. Choose another time with --to, or add --accept-partial-commits"
+        );
+        for set in asked {
+            all.entry(set).or_default().notes.push(note.clone());
+        }
+    }
+    Ok(all)
+}
+
+impl Search<'_> {
+    async fn adjust(&mut self, asked: &[ReplicaSetName]) -> anyhow::Result<BySet<Adjustment>> {
+        let (mut start_us, mut all) = (u64::MAX, BySet::new());
+        let (reading, cuts) = loop {
+            let (ends, nexts): (Vec<_>, Vec<_>) = self.drafts.values().map(Draft::span_us).unzip();
+            let end_us = ends.into_iter().min().unwrap_or(0);
+            start_us = start_us.min(end_us.saturating_sub(MARGIN_US));
+            let window = (start_us, nexts.into_iter().max().unwrap_or(0) + MARGIN_US);
+            let Some(reading) = Box::pin(self.read(window)).await? else {
+                return Ok(all);
+            };
+            if self.add_related(&reading, end_us).await {
                 continue;
             }
-            let (cuts, mut all) = (cuts(&logs, window.0), BTreeMap::new());
-            for set in &asked {
-                let adjustment = drafts[set]
-                    .adjustment(&gtids[set], &logs[set], &cuts[set])
-                    .await?;
-                all.insert(set.clone(), adjustment);
+            let cuts = cuts(&reading.logs, start_us);
+            match earlier_start_us(&reading.logs, &cuts, start_us) {
+                Some(earlier_us) => start_us = earlier_us,
+                None => break (reading, cuts),
             }
-            return anyhow::Ok(all);
+        };
+        for set in asked {
+            let (gtids, log) = (&reading.gtids[set], &reading.logs[set]);
+            let adjustment = self.drafts[set].adjustment(gtids, log, &cuts[set]).await?;
+            // The archive of an exact restore may also lack the branch of a commit that another replica set has decided.
+            let is_amid = adjustment.target.is_some()
+                || cuts
+                    .iter()
+                    .any(|(set, cut)| cut.restored < reading.logs[set].restored);
+            anyhow::ensure!(
+                !is_amid || self.scope != Scope::Exact,
+                "the restore of {set} would end in the middle of one"
+            );
+            all.insert(set.clone(), adjustment);
         }
-    };
-    // A damaged segment that the restore itself does not need must not prevent it.
-    let mut all = Box::pin(adjusted).await.unwrap_or_else(|error| {
-        notes.push(format!(
-            "transactions across replica sets may be restored in part: {error}"
-        ));
-        BTreeMap::new()
-    });
-    for set in asked {
-        all.entry(set).or_default().notes.extend_from_slice(&notes);
+        Ok(all)
     }
-    all
+
+    /// `None`: the archives have no marks there.
+    async fn read(&mut self, window: (u64, u64)) -> anyhow::Result<Option<Reading>> {
+        let (mut excerpts, mut may_have_marks) = (BySet::new(), false);
+        for (set, draft) in &self.drafts {
+            let excerpt = draft.store.excerpt(&draft.plan.shelf, window).await?;
+            may_have_marks =
+                may_have_marks || draft.store.excerpt_has(&excerpt, may_be_mark).await?;
+            excerpts.insert(set.clone(), excerpt);
+        }
+        // All or none are read: the index does not show a prepare without a receipt.
+        let mut reading = Reading::default();
+        if may_have_marks {
+            for (set, draft) in &self.drafts {
+                let (gtids, log) = draft.marks(&excerpts[set]).await?;
+                reading.gtids.insert(set.clone(), gtids);
+                reading.logs.insert(set.clone(), log);
+            }
+        }
+        let has_marks = reading.logs.values().any(|it| !it.marks.is_empty());
+        for (set, draft) in &self.drafts {
+            let (excerpt, backup) = (&excerpts[set], &draft.plan.base.id);
+            if has_marks && !excerpt.missing.is_empty() {
+                self.doubts
+                    .insert(format!("the archive of {set} lacks {}", excerpt.missing));
+            }
+            // An archive without marks speaks for the time just behind it, but not for a backup that is much newer.
+            let allowed_us = match self.scope {
+                _ if has_marks => 0,
+                Scope::Exact => u64::MAX,
+                Scope::Keyspace | Scope::Cluster => 2 * MARGIN_US,
+            };
+            if draft.unarchived_us(excerpt) > allowed_us {
+                self.doubts.insert(format!(
+                    "the binary log of {set} is not archived up to backup {backup}"
+                ));
+            }
+        }
+        Ok(has_marks.then_some(reading))
+    }
+
+    /// Plans the replica sets that the marks name. Returns whether there is a new one.
+    async fn add_related(&mut self, reading: &Reading, end_us: u64) -> bool {
+        let known = self.drafts.len();
+        let marks = Vec::from_iter(reading.logs.values().flat_map(|it| &it.marks));
+        for mark in marks {
+            for set in mark.sets() {
+                if !self.drafts.contains_key(set) && !self.unavailable.contains_key(set) {
+                    match Box::pin(related(self.ledgers.remove(set), self.aim, end_us)).await {
+                        Ok(draft) => drop(self.drafts.insert(set.clone(), draft)),
+                        Err(error) => drop(self.unavailable.insert(set.clone(), error.to_string())),
+                    }
+                }
+                // A keyspace is whole without the branches that lie outside it, but not without the decisions.
+                let is_outside =
+                    self.scope == Scope::Keyspace && matches!(mark.step, Step::Decision { .. });
+                if let Some(why) = self.unavailable.get(set).filter(|_| !is_outside) {
+                    self.doubts
+                        .insert(format!("some also wrote to {set}, but {why}"));
+                }
+            }
+        }
+        self.drafts.len() > known
+    }
 }
 
 /// The restore of another replica set to the same moment. `end_us` finds its lineage, also if it has been restored since.
@@ -176,7 +300,7 @@ async fn related(ledger: Option<Ledger>, aim: &Aim, end_us: u64) -> anyhow::Resu
         at_time
     };
     let plan = store.plan(&shelf, &moment, None).await?;
-    let draft = Draft { store, plan };
+    let draft = ledger.drafted(store, plan);
     // Otherwise an archive that is stuck would take the other restores back with it.
     let is_stuck = draft.plan.next.is_none()
         && matches!(moment, Moment::Time { unix_us } if draft.span_us().0 + 2 * MARGIN_US < unix_us);

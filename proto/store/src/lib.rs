@@ -32,7 +32,7 @@ pub use location::{StoreConfig, check_url};
 pub use map::{Map, MappedFile, PackName, Place, Run};
 pub use objects::{Object, blocking};
 pub use pack::{Pack, Packer};
-pub use plan::{Moment, Plan};
+pub use plan::{Excerpt, Moment, Plan};
 pub use progress::{Progress, Step, now_ms};
 pub use segment::{Entry, Segment, SegmentWriter, Transaction};
 pub use shelf::{Manifest, Shelf};

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use vt_proto::gtid::GtidSet;
 
+pub use self::around::Excerpt;
 use crate::{
     error::{Result, StoreError, unless_lost},
     gtid_text,

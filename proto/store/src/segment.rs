@@ -35,6 +35,11 @@ pub struct Transaction {
     pub statement: String,
 }
 
+impl Transaction {
+    /// An index names no more tables of one transaction.
+    pub const TABLES_MAX: usize = 64;
+}
+
 /// The events of one transaction in one segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {

@@ -1,6 +1,7 @@
 //! Test fixture: a store in a temporary folder, with generated pages and transactions. No MySQL server is involved.
 
 mod backups;
+mod excerpts;
 mod moments;
 mod s3;
 mod scale;

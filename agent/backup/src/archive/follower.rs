@@ -34,7 +34,6 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 /// So many archived transactions are read again at each connection, and compared.
 const COMPARED_MAX: usize = 100;
 /// What a segment's index says of one transaction.
-const TABLES_MAX: usize = 64;
 const STATEMENT_LENGTH_MAX: usize = 4096;
 
 pub struct Follower<'a> {
@@ -359,7 +358,7 @@ fn describe(transaction: &mut Transaction, event: &Event<'_>) {
     let mut add = |schema: &[u8], table: &[u8]| {
         let name = String::from_utf8_lossy(&[schema, b".", table].concat()).into_owned();
         if !schema.is_empty()
-            && transaction.tables.len() < TABLES_MAX
+            && transaction.tables.len() < Transaction::TABLES_MAX
             && !transaction.tables.contains(&name)
         {
             transaction.tables.push(name);

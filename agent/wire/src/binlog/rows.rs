@@ -40,6 +40,10 @@ fn body(event: &[u8], has_checksum: bool) -> Result<Reader<'_>, Malformed> {
     Ok(reader)
 }
 
+fn is_set(bits: &[u8], at: usize) -> bool {
+    bits[at / 8] & 1 << (at % 8) != 0
+}
+
 fn little_endian(bytes: &[u8]) -> u64 {
     let bytes = bytes.iter().rev();
     bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
@@ -155,30 +159,62 @@ impl<'a> Rows<'a> {
     pub fn each_image<E: From<Malformed>>(
         mut self,
         table: &TableMap,
-        mut visit: impl FnMut(&Image<'a>) -> Result<(), E>,
+        visit: impl FnMut(&Image<'a>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let count = table.sizes.len();
-        let is_set = |bits: &[u8], at: usize| bits[at / 8] & 1 << (at % 8) != 0;
-        if count == 0 || self.rest.lenenc()? != count as u64 {
-            return Err(Malformed("row event that does not match its table").into());
+        let logged = self.logged_columns(table)?;
+        if logged.iter().any(|it| it.len() < table.sizes.len()) {
+            return Err(Malformed("row without all its columns (binlog_row_image)").into());
         }
+        self.split(table, &logged, visit)
+    }
+
+    /// The same for any `binlog_row_image`. A column that is not logged looks like NULL.
+    pub fn each_partial_image<E: From<Malformed>>(
+        mut self,
+        table: &TableMap,
+        visit: impl FnMut(&Image<'a>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let logged = self.logged_columns(table)?;
+        self.split(table, &logged, visit)
+    }
+
+    /// The positions of the columns in each image of a row.
+    fn logged_columns(&mut self, table: &TableMap) -> Result<Vec<Vec<usize>>, Malformed> {
+        let count = table.sizes.len();
+        if count == 0 || self.rest.lenenc()? != count as u64 {
+            return Err(Malformed("row event that does not match its table"));
+        }
+        let mut logged = Vec::new();
         for _ in 0..=usize::from(self.is_update) {
             let present = self.rest.take(count.div_ceil(8))?;
-            if !(0..count).all(|at| is_set(present, at)) {
-                return Err(Malformed("row without all its columns (binlog_row_image)").into());
-            }
+            logged.push(Vec::from_iter((0..count).filter(|at| is_set(present, *at))));
         }
-        let mut image = Vec::with_capacity(count);
-        while !self.rest.is_empty() {
-            let nulls = self.rest.take(count.div_ceil(8))?;
-            image.clear();
-            for (at, size) in table.sizes.iter().enumerate() {
-                let length = match *size {
-                    _ if is_set(nulls, at) => None,
-                    Size::Fixed(length) => Some(length),
-                    Size::Prefixed(width) => Some(little_endian(self.rest.take(width)?) as usize),
+        match logged.iter().all(Vec::is_empty) {
+            true => Err(Malformed("row without any column (binlog_row_image)")),
+            false => Ok(logged),
+        }
+    }
+
+    fn split<E: From<Malformed>>(
+        mut self,
+        table: &TableMap,
+        logged: &[Vec<usize>],
+        mut visit: impl FnMut(&Image<'a>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut image = vec![None; table.sizes.len()];
+        for columns in logged.iter().cycle() {
+            if self.rest.is_empty() {
+                break;
+            }
+            let nulls = self.rest.take(columns.len().div_ceil(8))?;
+            image.fill(None);
+            for (at, column) in columns.iter().enumerate() {
+                let length = match table.sizes[*column] {
+                    _ if is_set(nulls, at) => continue,
+                    Size::Fixed(length) => length,
+                    Size::Prefixed(width) => little_endian(self.rest.take(width)?) as usize,
                 };
-                image.push(length.map(|it| self.rest.take(it)).transpose()?);
+                image[*column] = Some(self.rest.take(length)?);
             }
             visit(&image)?;
         }

@@ -1,8 +1,11 @@
 //! Parses the binary log stream that a source sends to a replica: where transactions begin and end, and which schemas
 //! they change. It never decodes rows.
 
+mod payload;
+
 use std::ops::Range;
 
+pub use self::payload::Payload;
 use super::{
     CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TransactionId, checksum,
     expect_field, format_has_checksums, parse_gtid, parse_tagged_gtid, variable_signed,

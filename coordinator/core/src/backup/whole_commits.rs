@@ -4,6 +4,9 @@
 //! and the commits of the branches. It is restored if its decision is. So a log ends earlier where a mark lacks its
 //! cause. A restore also goes on beyond its end for the commit of a branch that is decided, and leaves out the prepare of
 //! one that is not: a restored primary would ask a decider that may not be restored yet.
+//!
+//! MySQL logs nothing for a branch that has changed no row. Today each branch writes a receipt, but in the archives of
+//! release 0.3 a decision may name a replica set that has no mark of it at all.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +18,22 @@ use vt_proto::{
 /// The logs must begin so long before the earliest end: the time for a decision, and as much for clocks that differ.
 pub const MARGIN_US: u64 = 2 * DECISION_SECONDS_MAX * 1_000_000;
 
+const CLOCK_DIFFERENCE_US_MAX: u64 = MARGIN_US / 2;
+/// Assumed for a decision without receipts, if no other commit shows how much two clocks differ.
+const CLOCK_DIFFERENCE_US_USUAL: u64 = 2_000_000;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    Prepare { decider: ReplicaSetName },
-    Decision { participants: Vec<ReplicaSetName> },
-    Commit { decider: ReplicaSetName },
+    Prepare {
+        decider: ReplicaSetName,
+    },
+    Decision {
+        participants: Vec<ReplicaSetName>,
+        has_receipts: bool,
+    },
+    Commit {
+        decider: ReplicaSetName,
+    },
     Rollback,
 }
 
@@ -35,7 +49,7 @@ impl Mark {
     pub fn sets(&self) -> &[ReplicaSetName] {
         match &self.step {
             Step::Prepare { decider } | Step::Commit { decider } => std::slice::from_ref(decider),
-            Step::Decision { participants } => participants,
+            Step::Decision { participants, .. } => participants,
             Step::Rollback => &[],
         }
     }
@@ -47,6 +61,8 @@ pub struct Log {
     pub marks: Vec<Mark>,
     /// So many of them lie before that end.
     pub restored: usize,
+    /// The archive has everything up to this time, on the clock of this replica set.
+    pub archived_until_us: u64,
 }
 
 /// Which marks of a log are restored.
@@ -63,7 +79,9 @@ pub struct Cut {
 #[derive(Default)]
 struct Trace<'a> {
     first_us: Option<u64>,
-    decision: Option<(&'a ReplicaSetName, usize, &'a [ReplicaSetName])>,
+    decision: Option<(&'a ReplicaSetName, usize)>,
+    /// Those of the decision, without the replica sets that have nothing to commit in their logs.
+    participants: Vec<&'a ReplicaSetName>,
     decider: Option<&'a ReplicaSetName>,
     prepares: BTreeMap<&'a ReplicaSetName, usize>,
     commits: BTreeMap<&'a ReplicaSetName, usize>,
@@ -76,7 +94,7 @@ impl<'a> Trace<'a> {
     /// `is_old`: a mark that was not found lies before the beginning of its log.
     fn is_decided(&self, ends: &Ends<'a>, is_old: bool) -> bool {
         match self.decision {
-            Some((set, at, _)) => at < ends[set],
+            Some((set, at)) => at < ends[set],
             // Nothing is known of a replica set without a log, so its decision is taken from the commits.
             None => is_old || self.decider.is_some_and(|it| !ends.contains_key(it)),
         }
@@ -99,11 +117,12 @@ impl<'a> Trace<'a> {
             self.is_prepared(set, ends, is_old)
                 && (self.commits.contains_key(set) || was_committed_before)
         };
-        let lacking = self.decision.filter(|it| {
-            it.2.iter()
-                .any(|set| ends.contains_key(set) && !can_commit(set))
-        });
-        Vec::from_iter(lacking.map(|it| (it.0, it.1)))
+        let mut known = self
+            .participants
+            .iter()
+            .filter(|it| ends.contains_key(**it));
+        let is_whole = known.all(|set| can_commit(set));
+        Vec::from_iter(self.decision.filter(|_| !is_whole))
     }
 }
 
@@ -118,7 +137,10 @@ fn traces(logs: &BTreeMap<ReplicaSetName, Log>) -> Vec<Trace<'_>> {
                     .map_or(mark.time_us, |it| it.min(mark.time_us)),
             );
             match &mark.step {
-                Step::Decision { participants } => trace.decision = Some((set, at, participants)),
+                Step::Decision { participants, .. } => {
+                    trace.decision = Some((set, at));
+                    trace.participants = participants.iter().collect();
+                }
                 Step::Rollback => drop(trace.rollbacks.insert(set, at)),
                 Step::Prepare { decider } => {
                     trace.decider = Some(decider);
@@ -131,7 +153,88 @@ fn traces(logs: &BTreeMap<ReplicaSetName, Log>) -> Vec<Trace<'_>> {
             }
         }
     }
-    traces.into_values().collect()
+    let mut traces = Vec::from_iter(traces.into_values());
+    drop_empty_branches(&mut traces, logs);
+    traces
+}
+
+/// By how much the clock of the first replica set is at most ahead of that of the second. A mark never comes before its cause.
+fn clock_leads<'a>(
+    traces: &[Trace<'a>],
+    logs: &BTreeMap<ReplicaSetName, Log>,
+) -> BTreeMap<(&'a ReplicaSetName, &'a ReplicaSetName), u64> {
+    let time_us = |(set, at): (&ReplicaSetName, usize)| logs[set].marks[at].time_us;
+    let mut leads = BTreeMap::new();
+    for trace in traces {
+        let Some(decision) = trace.decision else {
+            continue;
+        };
+        let prepares = trace
+            .prepares
+            .iter()
+            .map(|(set, at)| ((*set, *at), decision));
+        let commits = trace
+            .commits
+            .iter()
+            .map(|(set, at)| (decision, (*set, *at)));
+        for (cause, effect) in prepares.chain(commits) {
+            let lead = leads
+                .entry((effect.0, cause.0))
+                .or_insert(CLOCK_DIFFERENCE_US_MAX);
+            *lead = time_us(effect).saturating_sub(time_us(cause)).min(*lead);
+        }
+    }
+    leads
+}
+
+/// A branch is prepared before its decision. So if an archive goes on beyond the decision and has no mark of the branch,
+/// nothing of it is still to come.
+fn drop_empty_branches(traces: &mut [Trace<'_>], logs: &BTreeMap<ReplicaSetName, Log>) {
+    let leads = clock_leads(traces, logs);
+    for trace in traces {
+        let Some((decider, at)) = trace.decision else {
+            continue;
+        };
+        let decision = &logs[decider].marks[at];
+        trace.participants.retain(|set| {
+            let lead_us = match decision.step {
+                Step::Decision {
+                    has_receipts: true, ..
+                } => CLOCK_DIFFERENCE_US_MAX,
+                _ => *leads
+                    .get(&(*set, decider))
+                    .unwrap_or(&CLOCK_DIFFERENCE_US_USUAL),
+            };
+            let ends_early = |it: &Log| it.archived_until_us < decision.time_us + lead_us;
+            trace.prepares.contains_key(set) || logs.get(*set).is_none_or(ends_early)
+        });
+    }
+}
+
+/// An earlier start for the logs, if `cuts` may depend on marks before `start_us`: a log ends close to that time, or has
+/// a prepare there whose outcome was not found.
+pub fn earlier_start_us(
+    logs: &BTreeMap<ReplicaSetName, Log>,
+    cuts: &BTreeMap<ReplicaSetName, Cut>,
+    start_us: u64,
+) -> Option<u64> {
+    let moved = cuts
+        .iter()
+        .filter(|(set, cut)| cut.restored < logs[*set].restored);
+    let mut times = Vec::from_iter(moved.map(|(set, cut)| logs[set].marks[cut.restored].time_us));
+    for trace in traces(logs).iter().filter(|it| it.decision.is_none()) {
+        if trace.rollbacks.is_empty()
+            && trace
+                .prepares
+                .keys()
+                .any(|it| !trace.commits.contains_key(it))
+        {
+            times.extend(trace.first_us);
+        }
+    }
+    let first_us = times.into_iter().min()?;
+    (start_us > 0 && first_us < start_us + CLOCK_DIFFERENCE_US_MAX)
+        .then(|| first_us.saturating_sub(MARGIN_US))
 }
 
 /// All `logs` have every mark from `start_us` on that their archive has, until [`MARGIN_US`] behind the latest end.
@@ -185,7 +288,8 @@ pub fn cuts(logs: &BTreeMap<ReplicaSetName, Log>, start_us: u64) -> BTreeMap<Rep
 mod tests {
     use super::*;
 
-    /// `P1`, `D1`, `C1` and `R1` are the marks of commit 1, and `|` is the end. Commits from 5 on are old.
+    /// `P1`, `D1`, `C1` and `R1` are the marks of commit 1, and `|` is the end. Commits from 5 on are old. `E1` is a
+    /// decision without receipts, and `+3` says that the archive goes on for 3 s.
     fn log(text: &str, other: &str) -> Log {
         let (mut log, other) = (Log::default(), other.parse::<ReplicaSetName>().unwrap());
         for word in text.split(' ') {
@@ -194,7 +298,13 @@ mod tests {
                     decider: other.clone(),
                 },
                 "R" => Step::Rollback,
-                "D" => Step::Decision {
+                "+" => {
+                    log.archived_until_us =
+                        MARGIN_US + word[1..].parse::<u64>().unwrap() * 1_000_000;
+                    continue;
+                }
+                kind @ ("D" | "E") => Step::Decision {
+                    has_receipts: kind == "D",
                     participants: vec![other.clone()],
                 },
                 "C" => Step::Commit {
@@ -210,6 +320,39 @@ mod tests {
             log.marks.push(Mark { id, step, time_us });
         }
         log
+    }
+
+    fn logs(a: &str, b: &str) -> BTreeMap<ReplicaSetName, Log> {
+        let logs = [("a", log(a, "b")), ("b", log(b, "a"))];
+        logs.map(|it| (it.0.parse().unwrap(), it.1)).into()
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_does_not_hide_the_end_of_its_archive() {
+        let mut logs = logs("E1 E2 |", "P1 C1 | +10");
+        logs.values_mut().next().unwrap().marks[1].time_us += 1;
+        for mark in &mut logs.values_mut().next_back().unwrap().marks {
+            mark.time_us += 10_000_000;
+        }
+        let restored = cuts(&logs, 0).into_values().map(|it| it.restored);
+        assert_eq!(Vec::from_iter(restored), [1, 2]);
+    }
+
+    #[test]
+    fn more_is_read_if_the_result_may_depend_on_earlier_marks() {
+        for (a, b, expected) in [
+            ("D5 |", "P5 |", Some(0)),
+            ("|", "P5 |", Some(0)),
+            ("|", "P5 C5 P6 R6 |", None),
+            ("D1 |", "P1 |", None),
+        ] {
+            let logs = logs(a, b);
+            assert_eq!(
+                earlier_start_us(&logs, &cuts(&logs, 1), 1),
+                expected,
+                "{a} and {b}"
+            );
+        }
     }
 
     #[test]
@@ -229,10 +372,15 @@ mod tests {
             ("D5 |", "C6 |", ["D5", "C6"]),
             ("|", "P5 | C5", ["", "P5 C5"]),
             ("|", "C1 | C2", ["", "C1 C2"]),
+            // A branch has changed no row, unless its archive may end before its prepare.
+            ("E1 |", "| +3", ["E1", ""]),
+            ("E1 |", "| +1", ["", ""]),
+            ("D1 |", "| +3", ["", ""]),
+            ("E1 |", "P1 | +40", ["", ""]),
+            // Another commit shows that the clocks agree.
+            ("E1 E2 |", "P2 C2 | +0", ["E1 E2", "P2 C2"]),
         ] {
-            let logs =
-                [("a", log(a, "b")), ("b", log(b, "a"))].map(|it| (it.0.parse().unwrap(), it.1));
-            let found = cuts(&logs.into(), 0)
+            let found = cuts(&logs(a, b), 0)
                 .into_values()
                 .zip([a, b])
                 .map(|(cut, text)| {

@@ -6,7 +6,10 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use vt_coordinator_core::{
     backup::Scene,
-    intent::restores::{Planned, What, Wish, split_by_restore},
+    intent::{
+        backups::Desk,
+        restores::{Planned, What, Wish, split_by_restore},
+    },
     log::vschema,
 };
 use vt_proto::{
@@ -22,7 +25,7 @@ use super::{Backups, Written, of_store, side_vschema, valid};
 use crate::{
     node,
     stores::{
-        Ledger, apart,
+        Agreement, Ledger, Scope, apart,
         plan::{Aim, plan},
     },
 };
@@ -52,9 +55,9 @@ impl Backups {
         };
         // An operator who has just dropped a table is faster than the archive.
         let sets = loop {
-            let wish = wish.clone();
+            let (wish, backup) = (wish.clone(), backup.clone());
             let sets = self.read(move |desk| {
-                let shards = desk.shards_at(&wish, time_ms)?;
+                let shards = desk.shards_at(&wish, time_ms, backup.as_deref())?;
                 let sets = desk.check_restore(&wish, &shards)?;
                 let facts = |it| (Ledger::of(it), schemas(it, &shards), is_behind(it, now_ms));
                 Ok(Vec::from_iter(sets.iter().map(|it| facts(&it.0))))
@@ -82,28 +85,19 @@ impl Backups {
                 "the keyspace spans several replica sets, but a GTID or a backup belongs to only one: use a time or --find",
             ));
         }
-        let is_shared =
-            shares_commits(&wish, &aim, sets.len() > 1 || request.with_all_replica_sets);
+        let scope = scope(&wish, &aim, sets.len() > 1 || request.with_all_replica_sets);
+        let accepts_partial_commits = request.accept_partial_commits;
         let read = self.read(move |desk| {
             let split = match &wish.what {
                 What::ReplicaSet(set) => split_by_restore(desk.state, set),
                 What::Side(_) | What::Tablet(_) => Vec::new(),
             };
-            let scenes = || {
-                desk.state
-                    .backup_policies
-                    .keys()
-                    .filter_map(|it| desk.scene(it).ok())
-            };
-            let is_shared = is_shared && desk.state.replica_sets.len() > 1;
-            Ok((
-                split,
-                is_shared.then(|| scenes().map(|it| Ledger::of(&it)).collect()),
-            ))
+            let agreement = scope.and_then(|it| agreement(desk, it, accepts_partial_commits));
+            Ok((split, agreement))
         });
-        let (split, all) = read.await?;
+        let (split, agreement) = read.await?;
         let (asked, behind): (_, Vec<_>) = sets.into_iter().map(|it| ((it.0, it.1), it.2)).unzip();
-        let planning = Box::pin(plan(asked, (aim, backup), all));
+        let planning = Box::pin(plan(asked, (aim, backup), agreement));
         let mut plans = apart(PLAN_LIMIT, planning).await.map_err(of_store)?;
         for (plan, is_behind) in plans.iter_mut().zip(behind) {
             if is_behind {
@@ -176,14 +170,28 @@ impl Backups {
     }
 }
 
-/// Whether the restore has to agree with those of other replica sets. A tablet catches up with its primary, a GTID or a
-/// backup is meant exactly, and the latest state of one replica set alone should lose as little as possible.
-fn shares_commits(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> bool {
+/// None in a cluster of one replica set.
+fn agreement(desk: Desk<'_>, scope: Scope, accepts_partial_commits: bool) -> Option<Agreement> {
+    let policies = &desk.state.backup_policies;
+    let scenes = policies.keys().filter_map(|it| desk.scene(it).ok());
+    (desk.state.replica_sets.len().max(policies.len()) > 1).then(|| Agreement {
+        scope,
+        ledgers: scenes.map(|it| Ledger::of(&it)).collect(),
+        accepts_partial_commits,
+    })
+}
+
+/// What the restore has to agree with. A tablet catches up with its primary. A GTID, a statement or a backup is meant
+/// exactly, and the latest state of one replica set alone should lose as little as possible.
+fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
     match (&wish.what, aim) {
-        (What::Tablet(_), _) => false,
-        (What::ReplicaSet(_), Aim::At(Moment::Time { .. })) => true,
-        (_, Aim::At(Moment::Latest | Moment::Time { .. }) | Aim::Find(_)) => is_one_of_several,
-        (_, Aim::At(Moment::Backup | Moment::Set(_) | Moment::Before(_))) => false,
+        (What::Tablet(_), _) => None,
+        (What::Side(_), _) => is_one_of_several.then_some(Scope::Keyspace),
+        (_, Aim::At(Moment::Time { .. })) => Some(Scope::Cluster),
+        (_, Aim::At(Moment::Latest)) if is_one_of_several => Some(Scope::Cluster),
+        // What the archive lacks is given up, whatever else it has written to.
+        (_, Aim::At(Moment::Latest)) if wish.accept_loss => None,
+        _ => Some(Scope::Exact),
     }
 }
 
@@ -202,7 +210,9 @@ fn is_just_ahead(scene: &Scene<'_>, wanted: &GtidSet) -> bool {
 }
 
 fn schemas(scene: &Scene<'_>, shards: &[Shard]) -> Vec<String> {
-    let here = shards.iter().filter(|it| it.replica_set == scene.set.name);
+    let here = shards
+        .iter()
+        .filter(|it| it.replica_set == scene.policy.set);
     here.map(Shard::schema_name).collect()
 }
 

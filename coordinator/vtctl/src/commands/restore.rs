@@ -118,6 +118,9 @@ pub struct How {
     /// Start from this backup [default: the newest from which the target point can be reached]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
+    /// Go on even if a transaction across replica sets may be restored only in part
+    #[arg(long)]
+    accept_partial_commits: bool,
     /// Show the plan, and restore nothing
     #[arg(long)]
     dry_run: bool,
@@ -257,6 +260,7 @@ async fn plan(
         moment: how.moment()?,
         backup: how.backup.clone().unwrap_or_default(),
         with_all_replica_sets: how.with_all_replica_sets,
+        accept_partial_commits: how.accept_partial_commits,
     };
     let mut client = global.client()?.patient(global.timeout_or(WAIT));
     Ok(client
@@ -331,7 +335,7 @@ impl Outcome {
                 it.id, it.replica_set
             ),
             (Some(found), "keyspace") => format!(
-                "restored {} rows into {}, on replica set {}",
+                "restored {} rows into {}, from replica set {}",
                 found.rows,
                 it.target(),
                 it.replica_set

@@ -16,19 +16,31 @@ const SEGMENTS_MAX: usize = 20_000;
 /// Each may have 8 MiB.
 const SEGMENTS_AT_ONCE: usize = 4;
 
+/// The part of an archive between two times.
+#[derive(Debug, Default)]
+pub struct Excerpt {
+    /// The time of the newest transaction in the whole archive.
+    pub archived_until_us: u64,
+    /// Transactions that may lie between the two times, and that the archive lacks.
+    pub missing: GtidSet,
+    /// Each segment with its index in `counted`.
+    names: Vec<(String, usize)>,
+    counted: Vec<GtidSet>,
+}
+
 impl Store {
-    /// Gives `take` the segments from `from_us` to `until_us` in order, each with the transactions of its stream that
-    /// count. It gives none unless `is_of_interest` accepts one of their transactions.
-    pub async fn read_between(
-        &self,
-        shelf: &Shelf,
-        (from_us, until_us): (u64, u64),
-        is_of_interest: impl Fn(&Transaction) -> bool,
-        mut take: impl FnMut(&Segment, &GtidSet),
-    ) -> Result<()> {
-        let (history, mut names) = (self.history(shelf).await?, Vec::new());
-        let counted = Vec::from_iter(history.stretches.iter().map(|it| it.holds()));
-        for (index, stretch) in history.stretches.iter().enumerate() {
+    pub async fn excerpt(&self, shelf: &Shelf, (from_us, until_us): (u64, u64)) -> Result<Excerpt> {
+        let history = self.history(shelf).await?;
+        let stretches = || history.stretches.iter();
+        let mut excerpt = Excerpt {
+            archived_until_us: stretches().map(|it| it.until_us).max().unwrap_or(0),
+            counted: stretches().map(|it| it.holds()).collect(),
+            ..Excerpt::default()
+        };
+        let mut reached = GtidSet::new();
+        for (index, stretch) in stretches().enumerate() {
+            let skipped = stretch.before.subtract(&reached);
+            reached = reached.union(&stretch.after);
             if stretch.until_us < from_us {
                 continue;
             }
@@ -38,29 +50,57 @@ impl Store {
             let last = self
                 .first_segment(stretch, |head| head.until_us > until_us)
                 .await?;
-            names.extend((first..=last.min(stretch.last())).map(|it| (stretch.name(it), index)));
+            if index > 0 && first == stretch.first {
+                excerpt.missing = excerpt.missing.union(&skipped);
+            }
+            let numbers = first..=last.min(stretch.last());
+            excerpt
+                .names
+                .extend(numbers.map(|it| (stretch.name(it), index)));
+            if stretch.until_us > until_us {
+                break;
+            }
         }
-        if names.len() > SEGMENTS_MAX {
+        if excerpt.names.len() > SEGMENTS_MAX {
             return unreachable(format!(
                 "more than {SEGMENTS_MAX} archive segments of {} would have to be read",
                 shelf.set
             ));
         }
-        let indexes = stream::iter(names.clone()).map(|(name, _)| Box::pin(self.index(name)));
+        Ok(excerpt)
+    }
+
+    /// Whether `is_wanted` accepts one of its transactions. This reads only the indexes.
+    pub async fn excerpt_has(
+        &self,
+        excerpt: &Excerpt,
+        is_wanted: impl Fn(&Transaction) -> bool,
+    ) -> Result<bool> {
+        let indexes =
+            stream::iter(excerpt.names.clone()).map(|(name, _)| Box::pin(self.index(name)));
         let mut indexes = indexes.buffered(INDEXES_AT_ONCE);
-        loop {
-            match indexes.try_next().await? {
-                Some((_, transactions)) if transactions.iter().any(&is_of_interest) => break,
-                Some(_) => {}
-                None => return Ok(()),
+        while let Some((_, transactions)) = indexes.try_next().await? {
+            if transactions.iter().any(&is_wanted) {
+                return Ok(true);
             }
         }
+        Ok(false)
+    }
+
+    /// Gives `take` the segments in order, each with the transactions of its stream that no failover has discarded.
+    pub async fn read_excerpt(
+        &self,
+        excerpt: &Excerpt,
+        mut take: impl FnMut(&Segment, &GtidSet),
+    ) -> Result<()> {
         let read =
             |(name, index)| async move { Box::pin(self.segment(name)).await.map(|it| (it, index)) };
-        let mut segments = stream::iter(names).map(read).buffered(SEGMENTS_AT_ONCE);
+        let mut segments = stream::iter(excerpt.names.clone())
+            .map(read)
+            .buffered(SEGMENTS_AT_ONCE);
         while let Some((segment, index)) = segments.try_next().await? {
             let index: usize = index;
-            take(&segment, &counted[index]);
+            take(&segment, &excerpt.counted[index]);
         }
         Ok(())
     }

@@ -63,9 +63,14 @@ fn marks(shared: &mut Shared, set: usize, archived_ms: u64) -> Vec<(Mark, Option
         let (id, step, has_rows) = match entry.clone() {
             Entry::Prepare(id, set) => (id, Step::Prepare { decider: name(set) }, false),
             Entry::End(id, set, true) => (id, Step::Commit { decider: name(set) }, true),
-            Entry::Decision(id, participants, has_rows) => {
-                (id, Step::Decision { participants }, has_rows)
-            }
+            Entry::Decision(id, participants, has_rows) => (
+                id,
+                Step::Decision {
+                    participants,
+                    has_receipts: true,
+                },
+                has_rows,
+            ),
             Entry::End(id, _, false) => (id, Step::Rollback, false),
             Entry::Asked(_) | Entry::Delete(_) => return None,
         };
@@ -96,12 +101,22 @@ pub fn restore(
             marks(shared, set, archived_ms).into_iter().unzip();
         let is_before = |it: &&Mark| is_latest || it.time_us <= MARGIN_US + time_ms * 1000;
         let restored = marks.iter().take_while(is_before).count();
-        logs.insert(name(set), Log { marks, restored });
+        let archived_until_us = marks.last().map_or(0, |it| it.time_us);
+        logs.insert(
+            name(set),
+            Log {
+                marks,
+                restored,
+                archived_until_us,
+            },
+        );
         rows.push(of_set);
     }
     let mut contents = Contents::new();
     for (set, mut cut) in cuts(&logs, 0) {
-        let Log { marks, restored } = &logs[&set];
+        let Log {
+            marks, restored, ..
+        } = &logs[&set];
         shared.seen.restores_moved_back += usize::from(cut.restored < *restored);
         if shared.sabotage == Some(Sabotage::RestoresByTimeAlone) {
             cut = Cut {

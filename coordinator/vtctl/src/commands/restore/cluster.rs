@@ -56,6 +56,9 @@ pub struct Arguments {
     /// Delete the tablets that do not answer; power off their hosts first
     #[arg(long)]
     accept_loss: bool,
+    /// Go on even if a transaction across replica sets may be restored only in part
+    #[arg(long)]
+    accept_partial_commits: bool,
     /// Only show which topology the store has
     #[arg(long)]
     dry_run: bool,
@@ -68,6 +71,7 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
     let how = How {
         to: it.to,
         with_all_replica_sets: true,
+        accept_partial_commits: it.accept_partial_commits,
         ..How::default()
     };
     how.moment()?;
@@ -96,7 +100,8 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
         return output::print(global.output, &outcome, Outcome::text);
     }
     restore_topology(&bytes, &backup, global).await?;
-    for set in fetch(&mut global.client()?, None).await?.sets {
+    let sets = fetch(&mut global.client()?, None).await?.sets;
+    for set in sets.into_iter().filter(|it| !it.deleted) {
         let name = set.replica_set;
         let target = RestoreTarget {
             what: Some(What::ReplicaSet(name.clone())),
@@ -213,6 +218,10 @@ async fn plan_when_ready(
             return Ok(None);
         }
         match plan(target, how, global).await {
+            // Waiting for agents does not change what the store has.
+            Err(error) if error.to_string().contains("--accept-partial-commits") => {
+                return Err(error);
+            }
             Err(error) if Instant::now() < deadline => progress.step(&format!("waiting: {error}")),
             planned => return planned.map(Some),
         }
