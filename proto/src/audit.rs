@@ -99,6 +99,7 @@ words! {
         LostKept = "lost.kept",
         PrimaryUnprotected = "primary.unprotected",
         ReplicaReadmitted = "replica.readmitted",
+        ReplicaSetDeleted = "replica-set.deleted",
         RestoreAsked = "restore.asked",
         RestoreBegun = "restore.begun",
         RestoreDone = "restore.done",

@@ -4,7 +4,7 @@ use crate::{
     backups::{CopyFacts, Origin, RestoreFacts, RestorePoint, Store},
     epoch::Epoch,
     gtid::GtidSet,
-    ids::TabletAlias,
+    ids::{ReplicaSetName, TabletAlias},
     topology::Endpoint,
 };
 
@@ -71,6 +71,15 @@ pub struct Job {
     pub point: Option<RestorePoint>,
     pub schemas: Vec<SchemaPair>,
     pub tables: Vec<String>,
+    /// None: the backups of the tablet's own replica set.
+    pub source: Option<BackupSource>,
+}
+
+/// Where the backups of another replica set are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupSource {
+    pub set: ReplicaSetName,
+    pub store: Store,
 }
 
 /// Why a task does not succeed.

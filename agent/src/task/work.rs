@@ -11,7 +11,7 @@ use vt_backup::{
 };
 use vt_client::{Account, Address};
 use vt_proto::{
-    backups::{CopyFacts, RestoreFacts},
+    backups::{self, CopyFacts, RestoreFacts},
     task::{Job, JobKind, JobReport, Reign, TaskProblem, Tasks},
     topology::{Endpoint, replication_user},
 };
@@ -49,6 +49,14 @@ fn account(user: &str, password: &Secret) -> Account {
     }
 }
 
+fn config_of(store: backups::Store) -> StoreConfig {
+    StoreConfig {
+        url: store.url,
+        credentials_file: store.credentials_file.map(PathBuf::from),
+        key_file: store.key_file.map(PathBuf::from),
+    }
+}
+
 fn facts(it: Restored) -> RestoreFacts {
     RestoreFacts {
         gtid: it.gtid,
@@ -72,12 +80,7 @@ impl Work {
     }
 
     pub(super) fn store_config(&self) -> StoreConfig {
-        let store = self.tasks.store.clone();
-        StoreConfig {
-            url: store.url,
-            credentials_file: store.credentials_file.map(PathBuf::from),
-            key_file: store.key_file.map(PathBuf::from),
-        }
+        config_of(self.tasks.store.clone())
     }
 
     async fn open(&self) -> Result<Store, StoreError> {
@@ -199,7 +202,10 @@ impl Work {
     }
 
     async fn carry_out(&self, job: &Job, report: &mut JobReport) -> anyhow::Result<()> {
-        let store = self.open().await?;
+        let store = match &job.source {
+            Some(it) => Store::open(&config_of(it.store.clone()), Some(&self.cluster_id)).await?,
+            None => self.open().await?,
+        };
         let work_dir = self.layout().jobs_dir().join(format!(
             "{}.{}",
             job.id.name.replace('/', "_"),
@@ -276,9 +282,11 @@ impl Work {
             true => Moment::Set(point.gtid.clone()),
             false => Moment::Backup,
         };
-        Ok(store
-            .plan(&self.shelf(point.lineage), &moment, Some(&point.backup))
-            .await?)
+        let mut shelf = self.shelf(point.lineage);
+        if let Some(source) = &job.source {
+            shelf.set = source.set.to_string();
+        }
+        Ok(store.plan(&shelf, &moment, Some(&point.backup)).await?)
     }
 
     async fn stage(&self, store: &Store, job: &Job) -> anyhow::Result<RestoreFacts> {

@@ -12,6 +12,7 @@ mod fork;
 mod orders;
 mod restores;
 pub mod retention;
+pub mod retired;
 mod scene;
 mod schedule;
 mod stock;
@@ -22,6 +23,7 @@ pub use alarms::{ALARMS, Stocktaking, alarms};
 pub use copies::waits_for;
 pub(crate) use fork::loss_accepted;
 pub use orders::{reign, tasks};
+pub use restores::jobs_elsewhere;
 pub(crate) use restores::{has_data, installing, interrupted, may_replace, of_older_lineage};
 pub use scene::{Commit, Scene, backups_of, restores_of};
 pub use schedule::next_ms;
@@ -30,6 +32,9 @@ pub(crate) use workers::unfit;
 
 /// The next step for one replica set, if there is one.
 pub fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    if scene.is_deleted() {
+        return None;
+    }
     fork::decide(scene)
         .or_else(|| restores::decide(scene))
         .or_else(|| archive::decide(scene))

@@ -46,6 +46,7 @@ mod lost;
 mod prepared;
 mod purge;
 mod records;
+mod replica_sets;
 pub mod restores;
 mod rules;
 mod sharded;

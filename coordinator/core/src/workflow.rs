@@ -88,7 +88,7 @@ pub fn lacks_room(
 
 impl<'a> Situation<'a> {
     /// What the open primary of a replica set reports about the present order.
-    fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
+    pub(crate) fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
         let set = &self.state.replica_sets.get(set)?.value;
         let primary = set
             .primary

@@ -292,6 +292,19 @@ impl wire::admin_server::Admin for Admin {
         answer(self.write(request.request_id, make).await?)
     }
 
+    async fn delete_replica_set(
+        &self,
+        request: Request<wire::DeleteReplicaSetRequest>,
+    ) -> Result<Response<wire::WriteResponse>, Status> {
+        let request = caller::take(request);
+        let set = parse("replica_set", &request.replica_set)
+            .map_err(|error| error::of_conversion(&error))?;
+        let make = move |core: &Core, id: &str, now| {
+            Ok(core.desk(now).delete_replica_set(&set)?.into_command(id))
+        };
+        answer(self.write(request.request_id, make).await?)
+    }
+
     async fn delete_tablet(
         &self,
         request: Request<wire::DeleteTabletRequest>,

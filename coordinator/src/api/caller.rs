@@ -165,6 +165,7 @@ subjects! {
     ListReplicaSetsRequest: "replica-set" name;
     EndFollowingRequest: "replica-set" replica_set request_id;
     ListTabletsRequest: "tablet" alias;
+    DeleteReplicaSetRequest: "replica-set" replica_set request_id;
     DeleteTabletRequest: "tablet" tablet request_id;
     ReadLostRequest: "tablet" tablet;
     ForgetLostRequest: "tablet" tablet request_id;

@@ -52,6 +52,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/ListTablets", Right::Read),
     ("vitrail.v1.Admin/Switchover", Right::Write),
     ("vitrail.v1.Admin/SetDrained", Right::Write),
+    ("vitrail.v1.Admin/DeleteReplicaSet", Right::Write),
     ("vitrail.v1.Admin/DeleteTablet", Right::Write),
     ("vitrail.v1.Admin/SetDurability", Right::Write),
     // Rows of users.

@@ -6,7 +6,7 @@ use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
 };
-use vt_coordinator_core::Core;
+use vt_coordinator_core::{Core, backup::retired::is_deleted};
 use vt_proto::{
     epoch::Revision,
     ids::{ReplicaSetName, StoreName},
@@ -63,6 +63,8 @@ struct Keeper {
     running: JoinSet<(Chore, anyhow::Result<()>)>,
     /// Up to this revision the records had no store.
     idle_at: Option<Revision>,
+    /// When this changes, the metrics of the deleted one must go, or its backups would seem overdue.
+    deleted_sets: usize,
 }
 
 /// Runs as long as the coordinator does.
@@ -92,15 +94,25 @@ impl Keeper {
             let (state, mut sets) = (core.state(), Vec::new());
             for (set, policy) in &state.backup_policies {
                 if let Some(scene) = core.backups(set, status.now) {
-                    measured.backups.observe(&scene, &known.stock(set));
+                    if !scene.is_deleted() {
+                        measured.backups.observe(&scene, &known.stock(set));
+                    }
                     sets.push((set.clone(), policy.value.store.clone(), policy.revision));
                 }
             }
-            (state.stores.keys().cloned().collect::<Vec<_>>(), sets)
+            let deleted = sets.iter().filter(|it| is_deleted(state, &it.0)).count();
+            (
+                state.stores.keys().cloned().collect::<Vec<_>>(),
+                sets,
+                deleted,
+            )
         };
-        let Ok((names, sets)) = stores.node.read(false, look).await else {
+        let Ok((names, sets, deleted)) = stores.node.read(false, look).await else {
             return;
         };
+        if std::mem::replace(&mut self.deleted_sets, deleted) != deleted {
+            metrics.backups.clear();
+        }
         self.idle_at = names.is_empty().then_some(revision);
         let mut chores: BTreeMap<_, _> = names
             .into_iter()

@@ -59,6 +59,7 @@ mod tests {
             "replica-set create main --follow db1:3306 --source-user mover --dump shop.sql",
             "replica-set open main",
             "replica-set forget main",
+            "replica-set delete old",
             "keyspace create commerce --replica-set main --no-wait",
             "schema apply --keyspace commerce --sql SELECT",
             "vschema show commerce",

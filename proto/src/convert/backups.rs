@@ -10,8 +10,8 @@ use crate::{
     gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName, StoreName, TabletAlias},
     task::{
-        ArchiveReport, Job, JobId, JobKind, JobReport, Reign, SchemaPair, TaskProblem, TaskReports,
-        Tasks,
+        ArchiveReport, BackupSource, Job, JobId, JobKind, JobReport, Reign, SchemaPair,
+        TaskProblem, TaskReports, Tasks,
     },
     topology::Endpoint,
     wire,
@@ -144,7 +144,8 @@ messages! {
     Reign: epoch primary mysql start_gtid;
     JobId: kind name attempt;
     SchemaPair: from to;
-    Job: id lineage epoch point schemas tables;
+    Job: id lineage epoch point schemas tables source;
+    BackupSource: set store;
     TaskProblem: code message;
     JobReport: id step done total copy restored problem;
     ArchiveReport: epoch archived fresh_ms spool_bytes gap diverged problem;

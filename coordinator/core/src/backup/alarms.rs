@@ -45,7 +45,11 @@ pub const ALARMS: [(&str, Check); 9] = [
 
 /// The alarms that are on.
 pub fn alarms(scene: &Scene<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
-    let raised = ALARMS.iter().filter_map(|(code, check)| {
+    // Nobody can take another backup of a deleted replica set.
+    let relevant = ALARMS
+        .iter()
+        .filter(|it| !scene.is_deleted() || it.0.starts_with("store."));
+    let raised = relevant.filter_map(|(code, check)| {
         Some(TaskProblem {
             code: (*code).to_owned(),
             message: check(scene, stock)?,

@@ -3,12 +3,12 @@
 
 use vt_proto::{
     backups::{Backup, BackupState, Restore, RestoreKind, RestoreState},
-    ids::TabletAlias,
-    task::{Job, JobId, JobKind, Reign, SchemaPair, Tasks},
+    ids::{ReplicaSetName, TabletAlias},
+    task::{BackupSource, Job, JobId, JobKind, Reign, SchemaPair, Tasks},
     topology::{Phase, ReplicaSet},
 };
 
-use super::scene::{backups_of, restores_of};
+use super::{retired, scene::backups_of};
 use crate::log::state::{State, Versioned};
 
 /// None where the tablet's replica set is not backed up.
@@ -28,16 +28,21 @@ pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias)
             point: None,
             schemas: Vec::new(),
             tables: Vec::new(),
+            source: None,
         });
-    let restores = restores_of(state, &set.name)
+    let restores = state
+        .restores
+        .values()
+        .map(|it| &it.value)
         .filter(|it| it.is_under_way() && it.workers.contains(alias))
         .map(|it| Job {
-            id: restore_job(it),
+            id: restore_job(it, &set.name),
             lineage: it.point.lineage,
             epoch: it.epoch,
             point: Some(it.point.clone()),
             schemas: schemas(state, it),
             tables: it.side.iter().flat_map(|it| it.tables.clone()).collect(),
+            source: source(state, &it.set).filter(|it| it.set != set.name),
         });
     Some(Tasks {
         revision: record.revision.max(*revision).0,
@@ -75,7 +80,17 @@ pub(super) fn backup_job(backup: &Backup) -> JobId {
     }
 }
 
-pub(super) fn restore_job(restore: &Restore) -> JobId {
+fn source(state: &State, set: &ReplicaSetName) -> Option<BackupSource> {
+    let policy = &state.backup_policies.get(set)?.value;
+    let store = state.stores.get(&policy.store)?.value.clone();
+    Some(BackupSource {
+        set: set.clone(),
+        store,
+    })
+}
+
+/// `host` is the replica set of the worker, which may run several parts of one restore.
+pub(super) fn restore_job(restore: &Restore, host: &ReplicaSetName) -> JobId {
     let kind = match (restore.kind, restore.state) {
         (RestoreKind::Keyspace, _) => JobKind::Beside,
         (_, RestoreState::Installing) => JobKind::Install,
@@ -83,7 +98,10 @@ pub(super) fn restore_job(restore: &Restore) -> JobId {
     };
     JobId {
         kind,
-        name: restore.id.clone(),
+        name: match restore.set == *host {
+            true => restore.id.clone(),
+            false => format!("{}.{}", restore.id, restore.set),
+        },
         attempt: restore.attempt,
     }
 }
@@ -106,9 +124,8 @@ fn schemas(state: &State, restore: &Restore) -> Vec<SchemaPair> {
     let Some(side) = &restore.side else {
         return Vec::new();
     };
-    let shards = state.shards_in(&side.into).map(|it| &it.value);
-    shards
-        .filter(|shard| shard.replica_set == restore.set)
+    retired::shards(state, restore)
+        .into_iter()
         .map(|shard| SchemaPair {
             from: shard.range.schema_name(&side.keyspace),
             to: shard.schema_name(),

@@ -17,7 +17,7 @@ use vt_proto::{
     topology::{FinishedEpoch, ReplicaSet},
 };
 
-use super::{Commit, Scene, orders::restore_job, restores_of, workers};
+use super::{Commit, Scene, orders::restore_job, restores_of, retired, workers};
 use crate::log::{
     command::{RecordKey, RecordValue},
     state::State,
@@ -40,6 +40,12 @@ pub(crate) fn installing(state: &State, set: &ReplicaSetName) -> Option<String> 
 /// Why a host that has missed the restore of its set is refused. As a replica it would lose its data to a copy.
 pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String> {
     let tablet = &report.tablet;
+    if retired::is_deleted(state, &tablet.replica_set) {
+        return Some(format!(
+            "replica set {} was deleted, and its name belongs to its backups: stop the agent of {}, or empty its data directories and give it another replica set",
+            tablet.replica_set, tablet.alias
+        ));
+    }
     let lineage = state
         .backup_policies
         .get(&tablet.replica_set)?
@@ -105,9 +111,10 @@ pub(crate) fn may_replace(scene: &Scene<'_>, alias: &TabletAlias) -> Result<(), 
 }
 
 pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
-    scene
-        .restores()
-        .filter(|it| it.is_under_way())
+    let all = scene.state.restores.values().map(|it| &it.value);
+    all.filter(|it| it.is_under_way())
+        // Any replica set may record the failure of one that has nowhere to run.
+        .filter(|it| retired::host(scene.state, it).is_none_or(|host| *host == scene.set.name))
         .find_map(|restore| {
             let step = match (restore.kind, restore.state) {
                 (RestoreKind::Keyspace, _) => beside(scene, restore),
@@ -126,6 +133,19 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
         })
 }
 
+/// The progress of this replica set's restores that run on the tablets of another, under the ids of those restores.
+pub fn jobs_elsewhere(scene: &Scene<'_>) -> Vec<JobReport> {
+    let job = |restore: &Restore| {
+        let host = retired::host(scene.state, restore).filter(|it| **it != restore.set)?;
+        let mut job = scene
+            .job(restore.workers.first()?, &restore_job(restore, host))?
+            .clone();
+        job.id.name.clone_from(&restore.id);
+        Some(job)
+    };
+    scene.restores().filter_map(job).collect()
+}
+
 /// A commit, nothing yet, or why the restore has failed.
 type Step = Result<Option<Commit>, String>;
 
@@ -135,7 +155,7 @@ fn outcome<'a>(
     restore: &Restore,
     worker: &TabletAlias,
 ) -> Result<Option<&'a RestoreFacts>, String> {
-    match scene.job(worker, &restore_job(restore)) {
+    match scene.job(worker, &restore_job(restore, &scene.set.name)) {
         Some(JobReport {
             problem: Some(it), ..
         }) => Err(format!("{worker}: {} ({})", it.message, it.code)),
@@ -158,11 +178,7 @@ fn done(scene: &Scene<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
 }
 
 fn beside(scene: &Scene<'_>, restore: &Restore) -> Step {
-    if restore
-        .side
-        .as_ref()
-        .is_none_or(|it| !scene.state.keyspaces.contains_key(&it.into))
-    {
+    if retired::shards(scene.state, restore).is_empty() {
         return Err("its keyspace was deleted".to_owned());
     }
     if let Some(worker) = restore.workers.first() {

@@ -73,14 +73,20 @@ pub fn log_from_ms(scene: &Scene<'_>) -> u64 {
     newest_ms.saturating_sub(scene.policy.rules.log_ms)
 }
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+/// Deletes the record of the oldest restore that has ended, if there are too many.
+pub(crate) fn forget_restore(scene: &Scene<'_>) -> Option<Commit> {
     let ended = || scene.restores().filter(|it| !it.is_under_way());
-    if ended().count() > ENDED_MAX {
-        let mut commit = scene.with_policy(|_| ());
-        commit.delete(
-            scene.state,
-            RecordKey::Restore(scene.set.name.clone(), ended().next()?.id.clone()),
-        );
+    let oldest = ended().next().filter(|_| ended().count() > ENDED_MAX)?;
+    let mut commit = scene.with_policy(|_| ());
+    commit.delete(
+        scene.state,
+        RecordKey::Restore(oldest.set.clone(), oldest.id.clone()),
+    );
+    Some(commit)
+}
+
+pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+    if let Some(commit) = forget_restore(scene) {
         return Some(commit);
     }
     let backups: Vec<&Backup> = scene.backups().collect();

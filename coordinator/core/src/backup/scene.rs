@@ -9,7 +9,7 @@ use vt_proto::{
     topology::{AuditEvent, Phase, ReplicaSet, Tablet},
 };
 
-use super::calendar;
+use super::{calendar, retired};
 use crate::{
     event::Now,
     health::Health,
@@ -65,6 +65,8 @@ impl Commit {
     }
 
     pub(crate) fn append(&mut self, mut other: Commit) {
+        self.changes
+            .retain(|it| other.changes.iter().all(|new| new.key != it.key));
         self.changes.append(&mut other.changes);
         self.events.append(&mut other.events);
     }
@@ -80,6 +82,7 @@ pub struct Scene<'a> {
     pub state: &'a State,
     pub members: &'a SetMembers,
     pub health: &'a Health,
+    /// Only a stand-in if the replica set was deleted. `policy` has its name in any case.
     pub set: &'a ReplicaSet,
     pub policy: &'a BackupPolicy,
     pub now: Now,
@@ -96,7 +99,10 @@ impl<'a> Scene<'a> {
     ) -> Option<Self> {
         let policy = &state.backup_policies.get(set)?.value;
         state.stores.get(&policy.store)?;
-        let set = &state.replica_sets.get(set)?.value;
+        let set = match state.replica_sets.get(set) {
+            Some(record) => &record.value,
+            None => retired::is_deleted(state, set).then(|| &*retired::NO_SET)?,
+        };
         Some(Self {
             state,
             members,
@@ -107,17 +113,21 @@ impl<'a> Scene<'a> {
         })
     }
 
+    pub fn is_deleted(&self) -> bool {
+        retired::is_deleted(self.state, &self.policy.set)
+    }
+
     pub fn backups(&self) -> impl Iterator<Item = &'a Backup> + use<'a> {
-        backups_of(self.state, &self.set.name)
+        backups_of(self.state, &self.policy.set)
     }
 
     pub fn restores(&self) -> impl Iterator<Item = &'a Restore> + use<'a> {
-        restores_of(self.state, &self.set.name)
+        restores_of(self.state, &self.policy.set)
     }
 
     pub fn tablets(&self) -> impl Iterator<Item = &'a Tablet> + use<'a> {
         let state = self.state;
-        let aliases = self.members.of_set(&self.set.name);
+        let aliases = self.members.of_set(&self.policy.set);
         aliases.filter_map(move |alias| Some(&state.tablets.get(alias)?.value))
     }
 
@@ -181,7 +191,7 @@ impl<'a> Scene<'a> {
 
     /// A backup that waits for a tablet, under an id that is free.
     pub(crate) fn new_backup(&self) -> Backup {
-        let (set, now_ms) = (&self.set.name, self.now.unix_ms);
+        let (set, now_ms) = (&self.policy.set, self.now.unix_ms);
         let id = calendar::free_id(set.as_str(), now_ms, |id| {
             self.backups().any(|it| it.id == id)
         });

@@ -38,7 +38,7 @@ pub fn note(scene: &Scene<'_>, finding: Finding) -> Option<Commit> {
     match finding {
         Finding::Present { id, .. } if known(&id).is_some() => None,
         Finding::Present { id, lineage, copy } => {
-            let mut backup = Backup::asked(scene.set.name.clone(), id, lineage, copy.begin_ms);
+            let mut backup = Backup::asked(scene.policy.set.clone(), id, lineage, copy.begin_ms);
             (backup.state, backup.copy) = (BackupState::Stored, Some(copy));
             // Nobody knows whether it was pinned or kept as a monthly one, so retention leaves it to an operator.
             backup.pinned = true;
@@ -62,7 +62,7 @@ pub fn note(scene: &Scene<'_>, finding: Finding) -> Option<Commit> {
         Finding::Deleted { id } => {
             known(&id).filter(|it| it.state == BackupState::Deleting)?;
             let mut commit = scene.with_policy(|_| ());
-            commit.delete(scene.state, RecordKey::Backup(scene.set.name.clone(), id));
+            commit.delete(scene.state, RecordKey::Backup(scene.policy.set.clone(), id));
             Some(commit)
         }
         Finding::CollectionBegins => {

@@ -8,7 +8,7 @@ use vt_proto::{
 
 use super::{event, known_keyspace, list, missing, refuse, the_set};
 use crate::{
-    backup::{self, Commit, Scene, backups_of, restores_of},
+    backup::{self, Commit, Scene, backups_of, restores_of, retired::is_deleted},
     event::Now,
     health::Health,
     log::{
@@ -41,9 +41,11 @@ pub enum BackupChange {
 }
 
 impl<'a> Desk<'a> {
-    /// A replica set that is backed up.
+    /// A replica set that is backed up, or was until it was deleted.
     pub fn scene(&self, set: &ReplicaSetName) -> Result<Scene<'a>, Refusal> {
-        the_set(self.state, Some(set))?;
+        if !is_deleted(self.state, set) {
+            the_set(self.state, Some(set))?;
+        }
         match Scene::of(self.state, self.members, self.health, set, self.now) {
             Some(scene) => Ok(scene),
             None => missing(format!(
@@ -338,6 +340,12 @@ impl<'a> Desk<'a> {
         let (kind, what) = match change {
             BackupChange::Verify if backup.copy.is_none() => {
                 return refuse(format!("backup {id} has no copy to verify"));
+            }
+            BackupChange::Verify if scene.is_deleted() => {
+                return refuse(format!(
+                    "replica set {} was deleted, so no tablet can verify {id}: use `vtctl store check --read-all`, or restore a keyspace from it",
+                    backup.set
+                ));
             }
             BackupChange::Verify => {
                 backup

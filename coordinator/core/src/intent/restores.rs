@@ -17,9 +17,9 @@ use vt_proto::{
 };
 
 pub use self::split::split_by_restore;
-use super::{backups::Desk, known_keyspace, list, missing, refuse};
+use super::{backups::Desk, known_keyspace, list, missing, refuse, the_set};
 use crate::{
-    backup::{self, Commit, Scene, calendar},
+    backup::{self, Commit, Scene, calendar, retention, retired},
     failover::restored,
     log::{command::RecordValue, moves, refusal::Refusal, state::State},
     workflow::history::{self, Layout, Switched},
@@ -72,7 +72,10 @@ impl Planned {
                     .zip(it.switch.gtid.parse().ok())
                     .is_some_and(|(old, closed)| old.contains(&closed))
         };
-        let layout = history::layout_before(state, keyspace, &later);
+        let mut layout = history::layout_before(state, keyspace, &later);
+        if let [only] = Vec::from_iter(self.points.keys())[..] {
+            recall_deleted_home(state, &mut layout.shards, only);
+        }
         let is_planned = layout
             .shards
             .iter()
@@ -123,7 +126,12 @@ impl Planned {
 
 impl<'a> Desk<'a> {
     /// The shards of a keyspace that is to be restored, on the replica sets that had them at this time. Without one: now.
-    pub fn shards_at(&self, wish: &Wish, time_ms: Option<u64>) -> Result<Vec<Shard>, Refusal> {
+    pub fn shards_at(
+        &self,
+        wish: &Wish,
+        time_ms: Option<u64>,
+        backup: Option<&str>,
+    ) -> Result<Vec<Shard>, Refusal> {
         let What::Side(SideCopy { keyspace, .. }) = &wish.what else {
             return Ok(Vec::new());
         };
@@ -132,7 +140,16 @@ impl<'a> Desk<'a> {
         let later = history::later(all, |it| {
             time_ms.is_none_or(|time_ms| it.switch.time_ms <= time_ms)
         });
-        Ok(history::layout_before(self.state, keyspace, &later).shards)
+        let mut shards = history::layout_before(self.state, keyspace, &later).shards;
+        if let Some((set, _)) = self
+            .state
+            .backups
+            .keys()
+            .find(|it| Some(it.1.as_str()) == backup)
+        {
+            recall_deleted_home(self.state, &mut shards, set);
+        }
+        Ok(shards)
     }
 
     /// The replica sets that a restore concerns, each with the tablets that get new data; or why it cannot begin.
@@ -145,11 +162,13 @@ impl<'a> Desk<'a> {
         let sets = match &wish.what {
             What::Side(side) => {
                 self.check_side(side)?;
+                self.placed(side, shards)?;
                 Vec::from_iter(BTreeSet::from_iter(
                     shards.iter().map(|it| it.replica_set.clone()),
                 ))
             }
             What::ReplicaSet(set) => {
+                the_set(self.state, Some(set))?;
                 let mut all = moves::unfinished(self.state);
                 if let Some((workflow, _)) = all.find(|(_, it)| it.from == *set || it.to == *set) {
                     return refuse(format!(
@@ -218,11 +237,12 @@ impl<'a> Desk<'a> {
         let shards = side.map_or(Ok(Vec::new()), |it| {
             planned.layout(self.state, &it.keyspace).map(|it| it.shards)
         })?;
-        let mut commit = side
-            .map(|side| self.side_keyspace(side, planned, shards.clone()))
-            .unwrap_or_default();
+        let mut commit = match side {
+            Some(side) => self.side_keyspace(side, planned, self.placed(side, &shards)?),
+            None => Commit::default(),
+        };
         for (scene, workers) in self.check_restore(wish, &shards)? {
-            let set = &scene.set.name;
+            let set = &scene.policy.set;
             let Some(point) = planned.points.get(set) else {
                 return refuse(format!(
                     "there is no restore plan for replica set {set}: try again"
@@ -252,6 +272,9 @@ impl<'a> Desk<'a> {
                 error: None,
             };
             commit.append(scene.with_restore(restore, EventKind::RestoreAsked, &what));
+            if scene.is_deleted() {
+                commit.append(retention::forget_restore(&scene).unwrap_or_default());
+            }
         }
         commit
             .events
@@ -259,7 +282,38 @@ impl<'a> Desk<'a> {
         Ok(commit)
     }
 
-    /// A keyspace whose shards lie where those of the live one were.
+    /// Where the new keyspace gets its shards: where the live one had them, or, if those hosts are gone, where it has
+    /// the first of them today.
+    fn placed(&self, side: &SideCopy, past: &[Shard]) -> Result<Vec<Shard>, Refusal> {
+        let mut placed = past.to_vec();
+        for Shard {
+            replica_set: set,
+            range,
+            ..
+        } in past
+        {
+            let answers = self
+                .members
+                .of_set(set)
+                .any(|it| self.health.answer(it, self.now).is_some());
+            if answers || self.state.shards_of(set).next().is_some() {
+                continue;
+            }
+            let mut today = self.state.shards_in(&side.keyspace).map(|it| &it.value);
+            let home = today.find(|it| it.range.contains(range.bounds().0));
+            let home = home.map_or(set, |it| &it.replica_set);
+            if self.scene(home).is_err() {
+                return refuse(format!(
+                    "{home} has to run the restore in place of {set}, but it has no backups: run `vtctl backup create {home}` first"
+                ));
+            }
+            for shard in placed.iter_mut().filter(|it| it.replica_set == *set) {
+                shard.replica_set = home.clone();
+            }
+        }
+        Ok(placed)
+    }
+
     fn side_keyspace(&self, side: &SideCopy, planned: &Planned, shards: Vec<Shard>) -> Commit {
         let (mut commit, name) = (Commit::default(), &side.into);
         commit.put(
@@ -298,11 +352,9 @@ impl<'a> Desk<'a> {
                 error: Some("it was cancelled".to_owned()),
                 ..restore.clone()
             };
-            commit.append(self.scene(&restore.set)?.with_restore(
-                cancelled,
-                EventKind::RestoreFailed,
-                "is cancelled",
-            ));
+            let host = retired::host(self.state, restore).unwrap_or(&restore.set);
+            let scene = self.scene(host).or_else(|_| self.scene(&restore.set))?;
+            commit.append(scene.with_restore(cancelled, EventKind::RestoreFailed, "is cancelled"));
         }
         if commit.changes.is_empty() {
             return missing(format!(
@@ -311,6 +363,16 @@ impl<'a> Desk<'a> {
         }
         commit.events.truncate(1);
         Ok(commit)
+    }
+}
+
+/// A keyspace that was deleted has lost its history, and cannot be created again on a deleted replica set. By naming a
+/// backup of that `set`, an operator says that the keyspace was there.
+fn recall_deleted_home(state: &State, shards: &mut [Shard], set: &ReplicaSetName) {
+    if retired::is_deleted(state, set) && shards.iter().all(|it| it.replica_set != *set) {
+        for shard in shards {
+            shard.replica_set = set.clone();
+        }
     }
 }
 
@@ -337,7 +399,7 @@ fn targets(scene: &Scene<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
 }
 
 fn whole_set(scene: &Scene<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
-    let set = &scene.set.name;
+    let set = &scene.policy.set;
     let (present, absent): (Vec<_>, Vec<_>) = scene
         .tablets()
         .partition(|it| scene.answer(&it.alias).is_some());

@@ -1,5 +1,6 @@
 //! Backups and restores, from the operator's request through the tasks of agents to the records.
 
+mod retired;
 mod scenarios;
 
 use vt_proto::{

@@ -1,7 +1,7 @@
 //! Builds the API's view of a replica set's backups from records, reports and the leader's scan of the store.
 
 use vt_coordinator_core::{
-    backup::{self, Scene, Stocktaking},
+    backup::{self, Scene, Stocktaking, backups_of, retired::is_deleted},
     intent::backups::Desk,
     log::refusal::Refusal,
 };
@@ -14,9 +14,17 @@ pub(super) fn all(
     stores: &Stores,
     set: &str,
 ) -> Result<wire::GetBackupsResponse, Refusal> {
+    let state = desk.state;
+    let mut deleted = state
+        .backup_policies
+        .keys()
+        .filter(|it| is_deleted(state, it) && backups_of(state, it).next().is_some());
     let names = match set {
-        "" => desk.state.replica_sets.keys().cloned().collect(),
-        _ => vec![desk.target(set)?.0],
+        "" => state.replica_sets.keys().chain(deleted).cloned().collect(),
+        _ => match deleted.find(|it| it.as_str() == set) {
+            Some(name) => vec![name.clone()],
+            None => vec![desk.target(set)?.0],
+        },
     };
     let view = |name: &ReplicaSetName| match desk.scene(name) {
         Ok(scene) => of_set(&scene, &stores.stock(name)),
@@ -54,14 +62,17 @@ pub fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
         .map(|it| it.fresh_ms);
     let proven = scene.newest_proven();
     let jobs = scene.tablets().flat_map(|it| scene.jobs(&it.alias));
+    let mut jobs = Vec::from_iter(jobs.cloned());
+    jobs.extend(backup::jobs_elsewhere(scene));
     wire::SetBackups {
-        replica_set: scene.set.name.to_string(),
+        replica_set: scene.policy.set.to_string(),
         policy: Some(scene.policy.clone().into()),
         backups: scene.backups().cloned().map(Into::into).collect(),
         restores: scene.restores().cloned().map(Into::into).collect(),
         archive: scene.archive().cloned().map(Into::into),
-        jobs: jobs.cloned().map(Into::into).collect(),
+        jobs: jobs.into_iter().map(Into::into).collect(),
         from_ms,
+        deleted: scene.is_deleted(),
         until_ms: from_ms.and(stock.until_ms.max(fresh_ms)),
         verified_ms: proven.and_then(|it| it.verified_ms),
         restore_ms: proven.and_then(|it| Some(it.proof.as_ref()?.took_ms)),

@@ -16,6 +16,7 @@ use crate::{
     views::replica_set::{ReplicaSet, summary},
 };
 
+mod delete;
 mod follow;
 mod old_server;
 
@@ -48,6 +49,15 @@ pub enum Command {
     /// Cancel a migration: stop replicating and remove the keyspaces from the topology; the source server is not
     /// changed
     Forget {
+        /// The replica set
+        name: String,
+    },
+    /// Remove a replica set that has no shards, with its tablets
+    ///
+    /// Stop its agents first, unless their hosts are gone. Its backups are kept, so keyspaces can still be restored to
+    /// the times when it had their shards.
+    #[command(after_help = "Example:\n  vtctl replica-set delete old")]
+    Delete {
         /// The replica set
         name: String,
     },
@@ -122,6 +132,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Create(arguments) => follow::create(&arguments, &mut client, global).await,
         Command::Open { name } => follow::open(&name, &mut client, global).await,
         Command::Forget { name } => follow::forget(&name, &mut client, global).await,
+        Command::Delete { name } => delete::run(name, &mut client, global).await,
         Command::Switchover { name, to, no_wait } => {
             switchover(&mut client, global, name, to, no_wait).await
         }

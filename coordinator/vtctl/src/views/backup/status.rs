@@ -26,6 +26,7 @@ pub fn line(set: &wire::SetBackups, now_ms: u64) -> String {
         None => return "has no restorable backup yet".to_owned(),
     };
     match set.verified_ms.zip(set.restore_ms) {
+        _ if set.deleted => format!("{reach}; the replica set was deleted"),
         Some((at, took)) => format!(
             "{reach}; a test restore {} ago took {}",
             ago(at),

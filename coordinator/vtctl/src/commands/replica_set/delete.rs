@@ -1,0 +1,40 @@
+//! `vtctl replica-set delete`.
+
+use serde::Serialize;
+use vt_proto::wire::DeleteReplicaSetRequest;
+
+use crate::{
+    client::{Client, request_id},
+    global::Global,
+    output,
+};
+
+#[derive(Serialize)]
+struct Deleted {
+    revision: u64,
+    replica_set: String,
+}
+
+pub async fn run(replica_set: String, client: &mut Client, global: &Global) -> anyhow::Result<()> {
+    let request = DeleteReplicaSetRequest {
+        replica_set: replica_set.clone(),
+        request_id: request_id(),
+    };
+    let written = client.call(request, |mut admin, it| async move {
+        admin.delete_replica_set(it).await
+    });
+    let revision = written.await?.revision;
+    output::print(
+        global.output,
+        &Deleted {
+            revision,
+            replica_set,
+        },
+        |it| {
+            format!(
+                "replica set {} is deleted; any backups of it are kept: see `vtctl backup list`",
+                it.replica_set
+            )
+        },
+    )
+}
