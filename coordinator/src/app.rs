@@ -74,7 +74,8 @@ impl App {
         let (incoming, http_incoming, tls) =
             open_doors(&config, listener, http_listener, &metrics).await?;
         let (data_dir, member_id) = (config.data_dir.clone(), config.member_id);
-        let storage = spawn_blocking(move || DiskStorage::open(&data_dir, member_id)).await??;
+        let storage =
+            spawn_blocking(move || DiskStorage::open_checked(&data_dir, member_id)).await??;
         if let Some(cluster_id) = &storage.identity().cluster_id
             && !first::is_of(cluster_id, &config.cluster)
         {
@@ -247,7 +248,7 @@ impl Beginning {
 
     fn load(mut self, found: Found) -> anyhow::Result<Node> {
         if let Some(state) = &found.first {
-            // Before the directory is bound: a crash in between is a first start again.
+            // Before the directory is bound: after a crash in between, the snapshot names the cluster.
             let stored = Stored::bootstrap(
                 state.coordinators.keys().copied().collect(),
                 state.applied,

@@ -74,7 +74,7 @@ pub fn restore(config: &Config, backup: &Path) -> anyhow::Result<()> {
     let bytes = fs::read(backup).with_context(|| format!("cannot read {}", backup.display()))?;
     let read = Backup::from_bytes(&bytes).with_context(|| backup.display().to_string())?;
     let old = codec::decode_state(&read.state).with_context(|| backup.display().to_string())?;
-    let mut storage = DiskStorage::open(&config.data_dir, config.member_id)?;
+    let mut storage = DiskStorage::open_checked(&config.data_dir, config.member_id)?;
     let identity = storage.identity().clone();
     if let Some(cluster_id) = identity.cluster_id {
         bail!(
@@ -101,7 +101,7 @@ fn begin(config: &Config, storage: &mut DiskStorage, state: &State) -> anyhow::R
 
 /// Turns what this member has stored into a group of one, after the others were lost for good. The process must not run.
 pub fn recover(config: &Config, yes: bool) -> anyhow::Result<()> {
-    let mut storage = DiskStorage::open(&config.data_dir, config.member_id)?;
+    let mut storage = DiskStorage::open_checked(&config.data_dir, config.member_id)?;
     let identity = storage.identity().clone();
     let Some(cluster_id) = identity.cluster_id else {
         bail!(

@@ -7,7 +7,7 @@
 use std::{
     ffi::{OsStr, OsString},
     fs, io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -280,13 +280,7 @@ impl Init<'_> {
 
     pub(super) fn make_directory(&self) -> Result<(), InitError> {
         let dir = self.dir();
-        if !dir.exists() {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(dir)
-                .map_err(InitError::io("cannot create", dir))?;
-        }
+        vt_store::create_folder(dir, 0o700).map_err(InitError::io("cannot create", dir))?;
         // As root, for an account that mysqld changes to by itself.
         if Uid::effective().is_root()
             && let Some(name) = &self.settings.user

@@ -287,10 +287,7 @@ fn identity(mysql_dir: &Path) -> PathBuf {
 
 /// Before the data are replaced: the copy counts its binary log files from one again, and is started by the guard.
 pub fn forget_start(layout: &Layout) -> io::Result<()> {
-    match fs::remove_file(start_note(layout)) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    remove_durably(&start_note(layout))
 }
 
 /// The newest binary log file at the last start.
@@ -345,7 +342,10 @@ async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64)
     let outcome = timeout(DUMP_TIMEOUT, dumping).await;
     let moved = match &outcome {
         Ok(Ok(status)) if status.success() => {
-            fs::rename(&unfinished, directory.join(READABLE_FILE))
+            let flushed = async { tokio::fs::File::open(&unfinished).await?.sync_all().await };
+            flushed
+                .await
+                .and_then(|()| fs::rename(&unfinished, directory.join(READABLE_FILE)))
         }
         _ => fs::remove_file(&unfinished).and_then(|()| Err(io::Error::other("it failed"))),
     };

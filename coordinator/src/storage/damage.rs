@@ -4,6 +4,7 @@
 use std::{fs, path::Path, path::PathBuf};
 
 use vt_coordinator_core::consensus::peer::{Batch, LogStart, Stored};
+use vt_coordinator_core::log::{codec, state::State};
 use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 use super::{DiskStorage, Storage, StorageError};
@@ -237,4 +238,56 @@ fn missing_grown_and_old_files_are_harmless_or_refused() {
         });
         assert!(!loaded, "without {folder}");
     }
+}
+
+#[test]
+fn large_snapshots_stay_out_of_the_files_that_sled_does_not_flush() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut storage = DiskStorage::open(directory.path(), 1).unwrap();
+    for index in 1..=4 {
+        let stored = Stored::bootstrap(vec![1], index, vec![7; 300_000 * index as usize]);
+        storage.persist(&stored.into_batch()).unwrap();
+        storage.load().unwrap();
+        let blobs = fs::read_dir(directory.path().join("raft/blobs")).unwrap();
+        assert_eq!(blobs.count(), 0);
+    }
+}
+
+fn first_snapshot() -> Batch {
+    let state = codec::encode_state(&State::new("demo-1".to_owned()));
+    Stored::bootstrap(vec![1], 1, state).into_batch()
+}
+
+#[test]
+fn a_directory_whose_sled_has_lost_its_writes_is_not_taken_for_a_new_one() {
+    for written in [first_snapshot(), batch(1)] {
+        let directory = tempfile::tempdir().unwrap();
+        let (live, early) = (
+            directory.path().join("live"),
+            directory.path().join("early"),
+        );
+        drop(DiskStorage::open_checked(&live, 1).unwrap());
+        copy(&live.join("raft"), &early);
+        let mut storage = DiskStorage::open_checked(&live, 1).unwrap();
+        storage.persist(&written).unwrap();
+        storage.bind("demo-1").unwrap();
+        drop(storage);
+        copy(&live.join("log"), &directory.path().join("log"));
+        fs::rename(early, directory.path().join("raft")).unwrap();
+        let error = DiskStorage::open_checked(directory.path(), 1).err();
+        assert!(
+            matches!(error, Some(StorageError::Damaged { .. })),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn a_restore_that_ended_before_its_label_keeps_its_topology() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut storage = DiskStorage::open_checked(directory.path(), 1).unwrap();
+    storage.persist(&first_snapshot()).unwrap();
+    drop(storage);
+    let storage = DiskStorage::open_checked(directory.path(), 1).unwrap();
+    assert_eq!(storage.identity().cluster_id.as_deref(), Some("demo-1"));
 }

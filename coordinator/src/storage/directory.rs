@@ -4,14 +4,14 @@
 //! acknowledged). A log record names its snapshot, so one write to the log changes both atomically.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
 use nix::fcntl::{Flock, FlockArg};
 use vt_coordinator_core::consensus::peer::{Batch, LogStart, Stored};
+use vt_coordinator_core::log::codec;
 use vt_proto::cluster::{Kinship, kinship};
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftSnapshot, SnapshotName};
 
@@ -59,7 +59,7 @@ impl DiskStorage {
             data_dir: data_dir.to_owned(),
             member_id,
         };
-        make_directory(data_dir).map_err(|error| at.io(data_dir, error))?;
+        vt_store::create_folder(data_dir, 0o700).map_err(|error| at.io(data_dir, error))?;
         let lock = lock(data_dir)?;
         let sled_path = data_dir.join(SLED);
         let sled = Contained::open(&sled_path).map_err(|error| at.sled(error))?;
@@ -85,6 +85,28 @@ impl DiskStorage {
             finished: None,
             _lock: lock,
         })
+    }
+
+    /// Like [`Self::open`], but the identity lacks a cluster only if nothing was ever stored. A member without a cluster
+    /// may form a new one, which would overwrite the log.
+    pub fn open_checked(data_dir: &Path, member_id: u64) -> Result<Self, StorageError> {
+        let mut storage = Self::open(data_dir, member_id)?;
+        if storage.identity.cluster_id.is_some() {
+            return Ok(storage);
+        }
+        let stored = storage.load()?;
+        if stored != Stored::default() {
+            // A first start or a restore may have ended between its snapshot and its label.
+            let state = stored
+                .snapshot
+                .and_then(|it| codec::decode_state(&it.data).ok());
+            let Some(state) = state else {
+                let what = "it names no cluster, but the log is not empty".to_owned();
+                return Err(storage.at().sled(SledError::Damaged(what)));
+            };
+            storage.bind(&state.cluster_id)?;
+        }
+        Ok(storage)
     }
 
     pub fn identity(&self) -> &Identity {
@@ -476,15 +498,6 @@ fn position(start: LogStart) -> LogPosition {
         index: start.index,
         term: start.term,
     }
-}
-
-fn make_directory(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(path)?;
-    fs::set_permissions(path, Permissions::from_mode(0o700))?;
-    path.parent().map_or(Ok(()), sync_names)
 }
 
 fn sync_names(directory: &Path) -> io::Result<()> {

@@ -2,9 +2,15 @@
 //! thread.
 //!
 //! On Linux, sled's own flush writes no file metadata and does not flush the disk's cache, so the file is flushed here
-//! too. Values large enough for separate files would not be flushed at all, so every value is split into small pieces.
+//! too. sled never flushes its other files. Values are split into small pieces to keep them out of those.
 
-use std::{fs::File, io, path::Path, thread, time::Duration};
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    thread,
+    time::Duration,
+};
 
 use prost::Message;
 use vt_proto::wire::{RaftSnapshot, SnapshotName};
@@ -62,6 +68,8 @@ pub(super) struct Tree {
     tree: ::sled::Db,
     /// The file that sled writes, opened once more to flush it.
     file: File,
+    /// Where sled puts large nodes. It still does when it rewrites the larger pieces of an earlier release.
+    blobs: PathBuf,
 }
 
 impl Tree {
@@ -85,9 +93,10 @@ impl Tree {
         };
         let file = File::open(path.join("db")).map_err(SledError::Io)?;
         // The names of new files must be on disk before anything that is in them is promised.
-        let synced = File::open(path).and_then(|directory| directory.sync_all());
+        let blobs = path.join("blobs");
+        let synced = sync_files(&blobs).and_then(|()| sync_files(path));
         synced.map_err(SledError::Io)?;
-        Ok(Self { tree, file })
+        Ok(Self { tree, file, blobs })
     }
 
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, SledError> {
@@ -96,6 +105,7 @@ impl Tree {
 
     fn write(&self, batch: ::sled::Batch) -> Result<(), SledError> {
         self.tree.apply_batch(batch)?;
+        sync_files(&self.blobs).map_err(SledError::Io)?;
         self.tree.flush()?;
         self.file.sync_data().map_err(SledError::Io)
     }
@@ -172,6 +182,18 @@ impl Tree {
         }
         self.write(batch)
     }
+}
+
+/// Flushes the files in a folder, and their names.
+fn sync_files(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        match File::open(entry?.path()) {
+            // sled removes files in the background.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            file => file?.sync_all()?,
+        }
+    }
+    File::open(folder)?.sync_all()
 }
 
 fn state_key(name: &SnapshotName) -> Vec<u8> {

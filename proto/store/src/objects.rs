@@ -99,7 +99,7 @@ impl Objects {
         match &self.location {
             Location::Folder(path) => {
                 if founding {
-                    std::fs::create_dir_all(path).map_err(|error| self.away(error))?;
+                    crate::create_folder(path, 0o777).map_err(|error| self.away(error))?;
                 } else if !path
                     .join(MARKER)
                     .try_exists()

@@ -136,7 +136,7 @@ impl<'a> Spool<'a> {
 }
 
 fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::create_dir_all(folder)?;
+    vt_store::create_folder(folder, 0o777)?;
     let mut paths = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<io::Result<Vec<_>>>()?;

@@ -5,9 +5,9 @@
 
 use super::SledError;
 
-/// Bytes of one piece. sled keeps up to 16 values in one node and gives a node larger than half a MiB a file of its own,
-/// which it never flushes.
-const PIECE_BYTES: usize = 16 << 10;
+/// Bytes of one piece. A node of sled has about 20 values at most, and must stay below 128 KiB: sled writes a larger one
+/// to a file of its own, and refers to that file before it is on disk. Pieces of any size can be read.
+const PIECE_BYTES: usize = 4 << 10;
 const NUMBER_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 8;
