@@ -278,6 +278,7 @@ impl Member {
     }
 
     fn tick(&mut self, now: Now) {
+        self.forget_formats_of_silent_members(now);
         self.watch_disk();
         self.peer.tick();
         self.step(now, Event::Tick);

@@ -8,6 +8,7 @@ use crate::log::{
     format,
     state::Versioned,
 };
+use crate::{event::Now, health::SILENCE_MS};
 
 impl Member {
     /// Writes down what one of the members understands, if that is not known yet.
@@ -23,6 +24,13 @@ impl Member {
             // One that is not taken is proposed again at the next tick.
             drop(self.propose(&command));
         }
+    }
+
+    /// A member that is down may come back as an older release, which could not read a newer format.
+    pub(super) fn forget_formats_of_silent_members(&mut self, now: Now) {
+        let is_recent = |at: &u64| now.monotonic_ms.saturating_sub(*at) <= SILENCE_MS;
+        self.heard_formats
+            .retain(|id, _| self.last_heard_ms.get(id).is_some_and(is_recent));
     }
 
     pub(super) fn formats_of(&self, id: u64) -> Option<u32> {

@@ -545,3 +545,19 @@ fn the_format_grows_when_the_last_member_is_upgraded() {
         assert_eq!(format_of(&world, id), format::UNASKED, "member {id}");
     }
 }
+
+#[test]
+fn the_formats_of_a_member_are_unknown_while_it_is_down() {
+    let mut world = World::new(3);
+    let leader = world.leader();
+    let other = leader % 3 + 1;
+    for is_down in [false, true, false] {
+        world.cut = BTreeSet::from_iter(is_down.then_some(other));
+        world.rounds((2 * crate::health::SILENCE_MS / crate::TICK_MS) as usize);
+        let member = world.hosts[&leader].member.as_ref().unwrap();
+        assert_eq!(
+            member.formats_of(other),
+            (!is_down).then_some(format::NEWEST)
+        );
+    }
+}
