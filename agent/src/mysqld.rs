@@ -26,6 +26,7 @@ pub mod prepared;
 pub mod probe;
 pub mod purge;
 pub mod rewind;
+pub mod safe_settings;
 pub mod service;
 pub mod staged;
 pub mod table_sizes;

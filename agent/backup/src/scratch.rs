@@ -55,6 +55,8 @@ const OPTIONS: &[&str] = &[
     "--replicate-same-server-id",
     "--gtid-mode=ON",
     "--enforce-gtid-consistency=ON",
+    // As on the tablets, whose binary logs therefore lack the cascaded changes.
+    "--loose-innodb-native-foreign-keys=ON",
     "--event-scheduler=OFF",
     "--persisted-globals-load=OFF",
     "--secure-file-priv=NULL",

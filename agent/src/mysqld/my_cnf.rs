@@ -2,6 +2,7 @@
 //! on, so that those take precedence.
 //!
 //! The file contains no password. An include file that sets one of those settings is rejected, not silently overridden.
+//! `safe_settings` has those that are overridden and reported instead.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Layout, version::Version};
+use super::{Layout, safe_settings, version::Version};
 use crate::guard::{SOCKET_PATH_LENGTH_MAX, write_durably};
 
 /// A user's file that is longer is none.
@@ -107,6 +108,10 @@ impl Settings {
             let _ = writeln!(text, "!include {}", printable(include)?);
         }
         text.push_str("[mysqld]\n");
+        for (key, value) in safe_settings::corrections(&include_text(self.include.as_deref())) {
+            // Not every release knows all of them.
+            let _ = writeln!(text, "loose_{key}={value}");
+        }
         for (key, value) in owned {
             let _ = writeln!(text, "{key}={value}");
         }
@@ -159,6 +164,10 @@ impl Settings {
         defaults.push(("max_user_connections", of_one_account.to_string()));
         let pool = self.innodb_buffer_pool_size.as_deref().unwrap_or("128M");
         defaults.push(("innodb_buffer_pool_size", pool.to_owned()));
+        if self.version.has_native_foreign_keys_setting() {
+            // Loose, because Oracle means to remove it.
+            defaults.push(("loose_innodb_native_foreign_keys", "ON".to_owned()));
+        }
         if self.version.has_redo_log_capacity() {
             // It grows at the next start; until then it is only written and copied.
             let capacity = match purpose {
@@ -250,9 +259,14 @@ pub fn binlog_expire_s(include: Option<&Path>) -> u64 {
     number(include, "binlog_expire_logs_seconds", BINLOG_EXPIRE_S)
 }
 
-fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ours: &str) -> T {
+/// Empty if there is none, or if it cannot be read: [`check_include`] reports that.
+pub fn include_text(include: Option<&Path>) -> String {
     let text = include.map(fs::read_to_string);
-    let text = text.and_then(Result::ok).unwrap_or_default();
+    text.and_then(Result::ok).unwrap_or_default()
+}
+
+fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ours: &str) -> T {
+    let text = include_text(include);
     let wanted = vt_proto::text::options(&text).filter(|(_, key, _)| plain_key(key) == name);
     let numbers = wanted.filter_map(|(_, _, value)| value.parse().ok());
     numbers
@@ -451,7 +465,11 @@ mod tests {
     fn owned_keys_come_after_the_users_file() {
         let directory = tempfile::tempdir().unwrap();
         let include = directory.path().join("user.cnf");
-        fs::write(&include, "[mysqld]\nmax_connections = 77 # measured\n").unwrap();
+        fs::write(
+            &include,
+            "[mysqld]\nmax_connections = 77 # measured\nslave-skip-errors=all\n",
+        )
+        .unwrap();
         let mut settings = settings(directory.path());
         settings.include = Some(include);
 
@@ -461,6 +479,7 @@ mod tests {
                 .unwrap_or_else(|| panic!("no {part} in {text}"))
         };
         assert!(at("max_connections=512") < at("!include "));
+        assert!(at("innodb_native_foreign_keys=ON") < at("!include "));
         assert!(at("binlog_row_metadata=FULL") < at("!include "));
         assert!(
             text.contains("max_user_connections=68"),
@@ -468,6 +487,7 @@ mod tests {
         );
         for owned in [
             "gtid_mode=ON",
+            "replica_skip_errors=OFF",
             "relay_log_recovery=OFF",
             "super_read_only=ON",
             "rpl_semi_sync_source_timeout=1000000000000000000",

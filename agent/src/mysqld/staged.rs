@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use vt_proto::{backups::RestoreFacts, epoch::Epoch, wire};
 
 use super::{Layout, init::OWNER_FILE};
+use super::{my_cnf::include_text, safe_settings::outside_data_directory};
 use crate::guard::{sync_parent, write_durably};
 
 /// Asks the supervisor to start mysqld on the staged data.
@@ -64,6 +65,17 @@ impl Staged {
         match fs::remove_dir_all(self.dir()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             outcome => outcome,
+        }
+    }
+
+    /// Fails if mysqld would start on a mix of restored and old files.
+    pub fn require_whole(&self, include: Option<&Path>) -> io::Result<()> {
+        match outside_data_directory(&include_text(include), &self.live) {
+            Some(key) => Err(io::Error::other(format!(
+                "the include file sets {key}, but restored data has all its files in {}: remove that setting for the restore",
+                self.live.display()
+            ))),
+            None => Ok(()),
         }
     }
 

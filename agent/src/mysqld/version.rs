@@ -98,6 +98,11 @@ impl Version {
         self.at_least(8, 0, 30)
     }
 
+    /// Foreign keys are enforced outside InnoDB, unless a setting says otherwise.
+    pub fn has_native_foreign_keys_setting(self) -> bool {
+        self.at_least(9, 6, 0)
+    }
+
     /// Whether CLONE copies a donor of that version: the same release before 8.0.37, the same series since.
     pub fn clones_from(self, donor: Self) -> bool {
         let same_series = (self.major, self.minor) == (donor.major, donor.minor);

@@ -3,14 +3,12 @@
 
 use anyhow::ensure;
 
+use crate::mysqld::safe_settings::{SAME_EVERYWHERE, corrections};
+
 /// They decide what mysqld makes of the archive: which words a FULLTEXT index gets, how a table is stored, whether DDL is accepted.
-const SHARED: [&str; 14] = [
-    "innodb_ft_min_token_size",
-    "innodb_ft_max_token_size",
-    "innodb_ft_enable_stopword",
-    "innodb_ft_server_stopword_table",
+const SHARED: &[&str] = &[
+    "default_time_zone",
     "innodb_ft_user_stopword_table",
-    "ngram_token_size",
     "mecab_rc_file",
     "innodb_default_row_format",
     "innodb_file_per_table",
@@ -68,7 +66,10 @@ pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>
                 "{key} in [{OWN_GROUP}] must be a number, as in 4 or 8G"
             );
             options.push(format!("--{key}{value}"));
-        } else if is_tablets && SHARED.contains(&name) {
+        } else if is_tablets
+            && (SHARED.contains(&name) || SAME_EVERYWHERE.contains(&name))
+            && corrections(line).is_empty()
+        {
             // Not every release knows all of them.
             options.push(format!("--loose-{key}{value}"));
         }
@@ -92,6 +93,18 @@ mod tests {
                 "--loose-skip_innodb_ft_enable_stopword",
                 "--loose-ngram_token_size=3",
                 "--loose-innodb_ft_server_stopword_table=shop/stop",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_restore_computes_values_as_the_tablet_does() {
+        let text = "[mysqld]\ndefault-time-zone='+01:00'\ndefault_week_format=3\nslave_type_conversions=ALL_LOSSY\n";
+        assert_eq!(
+            of_include(text, "8.4").unwrap(),
+            [
+                "--loose-default_time_zone=+01:00",
+                "--loose-default_week_format=3"
             ]
         );
     }

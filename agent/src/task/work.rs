@@ -294,6 +294,7 @@ impl Work {
         if let Some(facts) = staged.sealed() {
             return Ok(facts);
         }
+        staged.require_whole(self.mysqld.include.as_deref())?;
         staged.prepare()?;
         let restore = Restore {
             plan: self.plan(store, job).await?,

@@ -23,6 +23,7 @@ use crate::{
 const OPTIONS: &[&str] = &[
     "--bind-address=127.0.0.1",
     "--loose-mysqlx=OFF",
+    "--loose-innodb-native-foreign-keys=ON",
     "--secure-file-priv=NULL",
     "--performance-schema=OFF",
     "--innodb-buffer-pool-size=32M",
