@@ -6,7 +6,6 @@ use std::{
     io::ErrorKind,
     net::{SocketAddr, TcpListener},
     num::NonZeroU32,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -47,6 +46,7 @@ use crate::{
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures},
+    row_check::RowChecker,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
     tasks::{Runner, replay::Archives},
@@ -113,14 +113,16 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
     let own = (&config, config_path.as_path());
+    let handle = supervised.as_ref().map(|(handle, ..)| handle);
+    let rows = row_checker(&config, &line, handle)?;
     if let Some((handle, arrivals, known)) = &supervised {
         line.learn_cluster_id(known);
         let (tablet, routing) = ((handle, arrivals), (&topology, &news));
         line.start_tablet(own, tablet, routing, (&cancel, &mut tasks))?;
     }
-    let handle = supervised.as_ref().map(|(handle, ..)| handle);
     let health = Health::new(handle, router.as_ref(), &line, &mut registry);
-    let problems = start_checks(&config, &topology, (health, handle), &cancel, &mut tasks);
+    let parts = (health, handle, rows);
+    let problems = start_checks(&config, &topology, parts, &cancel, &mut tasks);
     let mysqld = mysqld_figures(&config, &mut registry);
     let registry = Arc::new(registry);
     let inspector =
@@ -142,23 +144,30 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         started: is_started,
     };
     tasks.spawn(http::serve(incoming, pages, cancel.clone()));
+    announce(&started);
+    wait_for_signal().await?;
+    stop(router, cancel, tasks).await;
+    Ok(())
+}
+
+fn announce(started: &watch::Sender<bool>) {
     started.send_replace(true);
     // Fails only where there is no service manager to tell.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tracing::info!("the agent is up");
-    wait_for_signal().await?;
-    stop(router, cancel, tasks).await;
-    Ok(())
 }
 
 /// The watchdog, and the checks of this host that take too long to run when the leader asks.
 fn start_checks(
     config: &Config,
     topology: &Topology,
-    (health, supervisor): (Health, Option<&Handle>),
+    (health, supervisor, rows): (Health, Option<&Handle>, Option<Arc<RowChecker>>),
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Problems {
+    if let Some(rows) = &rows {
+        tasks.spawn(rows.clone().run(cancel.clone()));
+    }
     let (found, unresolved_names) = watch::channel(Vec::new());
     let (names, cancel) = (
         names::check(config.clone(), topology.clone(), found),
@@ -173,8 +182,26 @@ fn start_checks(
     });
     Problems {
         unresolved_names,
+        rows,
         accounts: supervisor.map(|it| it.account_problem.clone()),
     }
+}
+
+fn row_checker(
+    config: &Config,
+    line: &Line,
+    supervisor: Option<&Handle>,
+) -> anyhow::Result<Option<Arc<RowChecker>>> {
+    // It logs in to the primary with the routers' password, so it is at least as careful as the router.
+    let wanted = match config.router.as_ref().map(|it| it.server_tls) {
+        Some(config::ServerTls::Verify) => config::ServerTls::Verify,
+        _ => config::ServerTls::Encrypt,
+    };
+    let (tls, state) = (
+        server_tls(wanted, line.tls.as_ref())?,
+        line.tasks.row_check.clone(),
+    );
+    Ok(supervisor.map(|it| RowChecker::new(config, tls, it.reports.clone(), state)))
 }
 
 fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
@@ -491,10 +518,7 @@ async fn wait_until_free(listen: SocketAddr) -> std::io::Result<()> {
 
 /// Creates the data directory for its owner alone.
 fn prepare_directory(data_dir: &Path) -> anyhow::Result<()> {
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o750)
-        .create(data_dir)
+    vt_store::create_folder(data_dir, 0o750)
         .with_context(|| format!("data_dir: {} cannot be created", data_dir.display()))
 }
 

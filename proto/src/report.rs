@@ -256,6 +256,8 @@ pub struct Report {
     pub not_copied: Vec<String>,
     /// Its data are a copy that lacks rows of these.
     pub lacks_rows: bool,
+    /// The first few tables in which a check has found other rows than the primary's.
+    pub differing_tables: Vec<String>,
     /// Its host has no processor time to give: whoever is late there may be well.
     pub starved: bool,
     /// The queue with the longest wait. None if there is none, and from agents that do not look.

@@ -27,5 +27,5 @@ pub use replay::replay;
 pub use restore::{Restore, Restored, restore};
 pub use rows::RowCopy;
 pub use scratch::Mysqld;
-pub use server::Server;
+pub use server::{Server, executed_at_most};
 pub use take::{Pace, Take, take};

@@ -85,6 +85,11 @@ impl Queries for Connection {
     }
 }
 
+/// Everything that a reader may have seen by now, including commits that are not in `gtid_executed` yet.
+pub async fn executed_at_most(connection: &mut Connection) -> Result<GtidSet> {
+    connection.executed_at_most().await
+}
+
 pub(crate) fn parse_set(text: &str) -> Result<GtidSet> {
     Ok(text
         .parse()

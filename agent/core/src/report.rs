@@ -81,6 +81,7 @@ pub fn report(
         lacks_rows: observed.not_copied.lacks_rows,
         starved: observed.starved,
         lock_queue: None,
+        differing_tables: Vec::new(),
         followed: follow::progress(observed, desired, step),
         tasks: None,
         workflows: None,

@@ -1,5 +1,5 @@
 //! Answers the leading coordinator's diagnostic requests for operators: router activity, host information and logs. Its
-//! calls block, and change nothing.
+//! calls block, and change nothing except to start or cancel a check of rows.
 
 use std::{
     fs::{self, File},
@@ -16,8 +16,8 @@ use vt_process::number_after;
 use vt_proto::{
     log_tail::BYTES_MAX,
     wire::{
-        HostFacts, Inspect, Inspection, LockWait, LogFile, ProcessFacts, SessionAnswer,
-        SessionQuestion, TableSizes,
+        HostFacts, Inspect, Inspection, LockWait, LogFile, MysqldSettings, ProcessFacts,
+        SessionAnswer, SessionQuestion, TableSizes,
     },
 };
 use vt_router::{RouterHandle, elsewhere::Questions, observe::activity::Watcher, users};
@@ -27,7 +27,8 @@ use super::{Line, names};
 use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
-    mysqld::{Layout, lock_waits, table_sizes},
+    mysqld::{Layout, lock_waits, my_cnf::include_text, safe_settings, table_sizes},
+    row_check::RowChecker,
     uplink::sessions::SessionLink,
 };
 
@@ -45,6 +46,7 @@ pub(super) struct Problems {
     pub unresolved_names: watch::Receiver<Vec<String>>,
     /// None without a tablet.
     pub accounts: Option<watch::Receiver<String>>,
+    pub rows: Option<Arc<RowChecker>>,
 }
 
 pub(super) struct Inspector {
@@ -116,12 +118,14 @@ impl Inspector {
 
     fn inspect(&self, wanted: &Inspect) -> Inspection {
         let work = self.router.as_ref().map(|router| router.inspect(wanted));
+        let row_check = self.problems.rows.as_ref().zip(wanted.row_check.as_ref());
         Inspection {
             host: wanted.host.then(|| self.host()),
             logs: if wanted.logs { self.logs() } else { Vec::new() },
             file_users: self.file_users.clone(),
             lock_waits: self.lock_waits(wanted).unwrap_or_default(),
             table_sizes: self.table_sizes(wanted),
+            row_check: row_check.map(|(checker, order)| checker.answer(order)),
             ..work.unwrap_or_default()
         }
     }
@@ -159,6 +163,19 @@ impl Inspector {
         Some(pairs.into_iter().map(wait).collect())
     }
 
+    fn mysqld_settings(&self) -> Option<MysqldSettings> {
+        let include = include_text(self.config.tablet.as_ref()?.1.include.as_deref());
+        let (_, socket, password) = self.mysqld.as_ref()?;
+        let asking = async {
+            timeout(
+                QUERY_LIMIT,
+                safe_settings::find(socket, password.expose(), &include),
+            )
+            .await
+        };
+        Handle::current().block_on(asking).ok()?.ok()
+    }
+
     fn host(&self) -> HostFacts {
         let wanted = RefreshKind::nothing().with_memory(MemoryRefreshKind::everything());
         let system = System::new_with_specifics(wanted).ok();
@@ -193,6 +210,7 @@ impl Inspector {
                 .filter(is_hidden)
                 .map(String::from)
                 .collect(),
+            mysqld_settings: self.mysqld_settings(),
             unix_ms: 0,
         };
         facts

@@ -58,8 +58,22 @@ pub struct TaskLine {
     pub workflows: watch::Sender<WorkflowReports>,
     /// The server has the tables and privileges for atomic commits.
     pub commits_atomically: watch::Sender<bool>,
+    pub row_check: watch::Sender<vt_proto::wire::RowCheck>,
     /// A report on a workflow must not wait for its turn.
     pub urgent: Arc<Notify>,
+}
+
+impl TaskLine {
+    /// Only the first few: reports are frequent.
+    fn differing_tables(&self) -> Vec<String> {
+        let check = self.row_check.borrow();
+        check
+            .differences
+            .iter()
+            .take(5)
+            .map(|it| it.table.clone())
+            .collect()
+    }
 }
 
 /// The line of one tablet.
@@ -217,6 +231,7 @@ impl Uplink {
             return Ok(());
         };
         let report = Report {
+            differing_tables: self.tasks.differing_tables(),
             tasks: self.tasks.reports.borrow().clone(),
             workflows: Some(Box::new(self.tasks.workflows.borrow().clone())),
             atomic_commits: match outgoing.report.atomic_commits {

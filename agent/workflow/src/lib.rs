@@ -2,11 +2,12 @@
 //! between originals and copies in one statement. `docs/internals/copy-engine.md` explains why no change is lost.
 //!
 //! `plan` decides and builds SQL without I/O. `run` talks to the server. `moves` moves shards between two servers, as
-//! `docs/internals/moves.md` describes.
+//! `docs/internals/moves.md` describes. `replicas` compares a replica's rows with its primary's.
 
 mod error;
 pub mod moves;
 mod plan;
+pub mod replicas;
 mod run;
 
 pub use error::Error;

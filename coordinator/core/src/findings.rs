@@ -21,6 +21,7 @@ use crate::{
 
 mod host;
 mod set;
+mod settings;
 mod stop;
 mod tables;
 mod tablet;
@@ -148,6 +149,7 @@ pub fn findings(
                 && sight.report(&tablet.alias).is_some()
             {
                 host::look(tablet, host, &mut about);
+                settings::look(hosts, &record.value, &tablet.alias, &mut about);
             }
         }
     }

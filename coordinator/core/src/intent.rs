@@ -15,7 +15,7 @@ use crate::{
     event::Now,
     failover::{
         Situation,
-        phase::switching::{approaching, fit},
+        phase::switching::{approaching, best_fit, fit},
         table::{PhaseName, Trigger},
         timeline,
     },
@@ -378,19 +378,10 @@ pub fn switchover(
             fit(&situation, primary, candidate).map_err(|reason| Refusal::Invalid { reason })?;
             candidate
         }
-        None => {
-            let fit = record
-                .value
-                .ackers
-                .iter()
-                .find(|acker| fit(&situation, primary, acker).is_ok());
-            match fit {
-                Some(acker) => acker,
-                None => {
-                    return refuse(nobody_fit(&situation, primary));
-                }
-            }
-        }
+        None => match best_fit(&situation, primary) {
+            Some(acker) => acker,
+            None => return refuse(nobody_fit(&situation, primary)),
+        },
     };
     let key = RecordKey::ReplicaSet(set.clone());
     let message = format!("switchover from {primary} to {candidate} was requested");

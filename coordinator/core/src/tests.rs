@@ -34,6 +34,7 @@ use crate::{
 mod backups;
 mod decisions;
 mod deletions;
+mod differing_rows;
 mod drains;
 mod engines;
 mod errant;
@@ -139,6 +140,7 @@ fn fresh_report(index: u32) -> Report {
         lacks_rows: false,
         starved: false,
         lock_queue: None,
+        differing_tables: Vec::new(),
         followed: None,
         tasks: None,
         workflows: None,

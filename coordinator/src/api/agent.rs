@@ -374,6 +374,7 @@ pub mod tests {
             lacks_rows: false,
             starved: false,
             lock_queue: None,
+            differing_tables: Vec::new(),
             followed: None,
             tasks: None,
             workflows: None,

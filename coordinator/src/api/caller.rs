@@ -175,6 +175,7 @@ subjects! {
     SetHoldRequest: "replica-set" replica_set request_id;
     KillSessionRequest: "session" id;
     GetLogsRequest: "tablet" tablet;
+    CheckReplicasRequest: "replica-set" replica_set;
     SetDurabilityRequest: "replica-set" replica_set request_id;
     ApplySchemaRequest: "keyspace" keyspace request_id;
     GetSchemaChangeRequest: "schema-change" id;

@@ -250,6 +250,39 @@ impl wire::on_call_server::OnCall for OnCall {
         Ok(Response::new(wire::GetLogsResponse { logs }))
     }
 
+    async fn check_replicas(
+        &self,
+        request: Request<wire::CheckReplicasRequest>,
+    ) -> Result<Response<wire::CheckReplicasResponse>, Status> {
+        let wire::CheckReplicasRequest { replica_set, order } = caller::take(request);
+        let name =
+            parse("replica_set", &replica_set).map_err(|error| error::of_conversion(&error))?;
+        let look = move |core: &Core, _: &NodeStatus| {
+            let tablets = core.state().tablets_of(&name);
+            let primary = core.state().replica_sets.get(&name)?.value.primary.as_ref();
+            Some(Vec::from_iter(tablets.map(|it| wire::TabletCheck {
+                tablet: it.value.alias.to_string(),
+                is_primary: primary == Some(&it.value.alias),
+                check: None,
+            })))
+        };
+        let found = self.node.read(true, look).await.map_err(error::of_read)?;
+        let mut tablets = found
+            .ok_or_else(|| Status::not_found(format!("there is no replica set {replica_set}")))?;
+        let question = wire::session_question::What::Inspect(wire::Inspect {
+            row_check: Some(order.unwrap_or_default()),
+            ..wire::Inspect::default()
+        });
+        let is_member = |name: &str| tablets.iter().any(|it| it.tablet == name);
+        let answers = self.survey.routers.ask(question, is_member).await.answers;
+        for told in answers {
+            if let Some(tablet) = tablets.iter_mut().find(|it| it.tablet == told.router) {
+                tablet.check = told.answer.and_then(|it| it.inspection?.row_check);
+            }
+        }
+        Ok(Response::new(wire::CheckReplicasResponse { tablets }))
+    }
+
     async fn set_hold(
         &self,
         request: Request<wire::SetHoldRequest>,

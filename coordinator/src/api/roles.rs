@@ -112,6 +112,8 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/KillSession", Right::Write),
     // An error of MySQL may quote a value.
     ("vitrail.v1.OnCall/GetLogs", Right::Write),
+    // It shows the keys of rows.
+    ("vitrail.v1.OnCall/CheckReplicas", Right::Write),
     ("vitrail.v1.Pages/GetPage", Right::Member),
     ("vitrail.v1.RouterLink/Join", Right::Agent),
     ("vitrail.v1.RaftTransport/Stream", Right::Member),

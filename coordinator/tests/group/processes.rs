@@ -230,6 +230,7 @@ fn report() -> Report {
         lacks_rows: false,
         starved: false,
         lock_queue: None,
+        differing_tables: Vec::new(),
         followed: None,
         tasks: None,
         workflows: None,

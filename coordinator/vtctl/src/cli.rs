@@ -55,6 +55,7 @@ mod tests {
             "--dir /x local status -o json",
             "local restart",
             "local write --keyspace commerce --seconds 5 --writers 2",
+            "replica-set check main --last",
             "replica-set switchover main --to zone1-101",
             "replica-set create main --follow db1:3306 --source-user mover --dump shop.sql",
             "replica-set open main",

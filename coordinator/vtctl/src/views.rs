@@ -8,6 +8,7 @@ pub mod event;
 pub mod keyspace;
 pub mod lost;
 pub mod query;
+pub mod replica_check;
 pub mod replica_set;
 pub mod session;
 pub mod shard;

@@ -55,6 +55,7 @@ pub fn first_report(replica_set: &str) -> Report {
         lacks_rows: false,
         starved: false,
         lock_queue: None,
+        differing_tables: Vec::new(),
         followed: None,
         tasks: None,
         workflows: None,

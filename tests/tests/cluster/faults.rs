@@ -81,7 +81,7 @@ const FAULTS: &[Fault] = faults! {
 };
 
 /// Findings that take hours, shards, workflows, or another release of MySQL or of the agent, and the tests that cause them.
-const ELSEWHERE: [(FindingId, &str); 8] = [
+const ELSEWHERE: &[(FindingId, &str)] = &[
     (FindingId::Dns, "tests/movement/scenarios/operations.py"),
     (
         FindingId::AccountRefused,
@@ -112,6 +112,14 @@ const ELSEWHERE: [(FindingId, &str); 8] = [
         "tests/movement/scenarios/verification.py",
     ),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
+    (
+        FindingId::RowsDiffer,
+        "tests/movement/scenarios/replica_checks.py",
+    ),
+    (
+        FindingId::MysqldSetting,
+        "tests/movement/scenarios/servers.py",
+    ),
 ];
 
 #[test]

@@ -91,7 +91,7 @@ pub const LAYERS: &[Layers] = &[
         groups: &[
             &["app"],
             &["http"],
-            &["task", "recovery"],
+            &["task", "recovery", "row_check"],
             &["supervisor"],
             &["tasks"],
             &["replication"],

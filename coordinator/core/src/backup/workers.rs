@@ -119,6 +119,9 @@ pub(super) fn choose<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a Table
         let is_other = last.is_none_or(|copy| copy.tablet != it.alias.to_string());
         // Failovers and switchovers prefer the first alias among equals.
         (
+            scene
+                .answer(&it.alias)
+                .is_some_and(|it| !it.differing_tables.is_empty()),
             backup.failed_on.contains(&it.alias),
             rank(scene, it),
             is_other,

@@ -55,7 +55,9 @@ pub struct Candidate {
     pub alias: TabletAlias,
     /// Transactions that are received and not applied.
     pub backlog: u64,
-    /// Its host is to be maintained: the last choice, however long another has to apply.
+    /// A check has found wrong rows there, which would become the truth: the last choice.
+    differs: bool,
+    /// Its host is to be maintained: others come first, however long another has to apply.
     drained: bool,
     /// Another tablet runs an older MySQL, and may stop at what this one writes.
     newer: bool,
@@ -95,6 +97,7 @@ pub fn candidates(
                 alias: tablet.alias.clone(),
                 lonely: is_lonely(situation, &tablet.alias),
                 backlog: maximum.subtract(&position.executed).count(),
+                differs: has_differing_rows(situation, &tablet.alias),
                 drained: departure(situation, &tablet.alias).is_some(),
                 newer: older(situation, previous, &tablet.alias).next().is_some(),
                 deposed: is_deposed(situation, previous, &tablet.alias),
@@ -111,6 +114,7 @@ pub fn candidates(
             let has_long_to_apply = it.backlog >= BACKLOG_LONG;
             let duty = (
                 it.lonely,
+                it.differs,
                 it.drained,
                 has_long_to_apply,
                 it.newer,
@@ -138,12 +142,18 @@ pub fn older<'a>(
     })
 }
 
+pub fn has_differing_rows(situation: &Situation<'_>, alias: &TabletAlias) -> bool {
+    situation
+        .last_report(alias)
+        .is_some_and(|it| !it.differing_tables.is_empty())
+}
+
 /// Whether others are to come before this tablet, because it was primary a moment ago.
 fn is_deposed(situation: &Situation<'_>, previous: &TabletAlias, alias: &TabletAlias) -> bool {
     alias == previous && situation.phase_age_ms() < OTHERS_FIRST_MS
 }
 
-/// Who comes before the primary that was deposed a moment ago, and has not answered to the epoch yet.
+/// Who comes before the primary that was deposed a moment ago or a tablet with wrong rows, and has not answered to the epoch yet.
 pub fn awaited<'a>(
     situation: &Situation<'a>,
     previous: &TabletAlias,
@@ -152,10 +162,15 @@ pub fn awaited<'a>(
     let epoch = situation.record().epoch;
     let is_awaited = |alias: &&TabletAlias| {
         let report = situation.answer(alias).filter(|_| *alias != best);
-        let lags = |report: &Report| report.promised < epoch && position(report).is_some();
+        let lags = |report: &Report| {
+            let is_stopping =
+                best != previous && *alias != previous && !is_revoked(situation, report);
+            (report.promised < epoch || is_stopping) && position(report).is_some()
+        };
         report.is_some_and(lags) || situation.health.is_yet_to_come(alias, situation.now)
     };
-    is_deposed(situation, previous, best)
+    let differs = has_differing_rows(situation, best) && situation.phase_age_ms() < OTHERS_FIRST_MS;
+    (differs || is_deposed(situation, previous, best))
         .then(|| {
             situation
                 .promotable()

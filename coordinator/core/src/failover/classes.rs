@@ -361,10 +361,10 @@ pub const CLASSES: &[Class] = &[
     class!(
         "",
         "a tablet's data differs, but it has no errant transaction",
-        "none",
-        NotNoticed,
-        "contents are not compared",
-        "none"
+        "a comparison of its rows with the primary's",
+        Shown,
+        "a finding; the tablet is the last choice in a failover",
+        "about a week"
     ),
     class!(
         "",

@@ -44,6 +44,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
     disk(report, about);
     server(set, report, about);
     lock_wait(report, about);
+    differing_rows(set, report, about);
     if !report.lost.kept.is_empty() {
         let count: u64 = report.lost.kept.iter().map(|it| it.transactions).sum();
         let sentence = format!(
@@ -67,6 +68,29 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
             "Convert each with `ALTER TABLE ... ENGINE = InnoDB`".to_owned(),
         );
     }
+}
+
+/// Findings are public, so the keys of the rows are left to a command for operators.
+fn differing_rows(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
+    if report.differing_tables.is_empty() {
+        return;
+    }
+    let (alias, name) = (&report.tablet.alias, &report.tablet.replica_set);
+    let (what, remedy) = match set.primary.as_ref() == Some(alias) {
+        true => (
+            "became primary with other rows than the primary before",
+            "Switch over to a tablet that is right",
+        ),
+        false => (
+            "has other rows than its primary",
+            "If the primary is right, clone this replica again",
+        ),
+    };
+    about.warn(
+        Id::RowsDiffer,
+        format!("{alias} {what}, in {}", report.differing_tables.join(", ")),
+        format!("`vtctl replica-set check {name} --last` lists their keys. {remedy}: see `vtctl doctor --explain rows-differ`"),
+    );
 }
 
 fn disk(report: &Report, about: &mut About<'_>) {

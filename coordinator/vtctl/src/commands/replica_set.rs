@@ -16,6 +16,7 @@ use crate::{
     views::replica_set::{ReplicaSet, summary},
 };
 
+mod check;
 mod delete;
 mod follow;
 mod old_server;
@@ -35,6 +36,11 @@ pub enum Command {
         /// The replica set
         name: String,
     },
+    /// Compare the rows of every replica with the primary's, while applications keep writing
+    ///
+    /// Exits with 1 if rows differ or could not be compared. The agents do the work, and go on if this command is
+    /// interrupted. They also check by themselves, slowly, about once a week.
+    Check(check::Arguments),
     /// Make a new replica set replicate from an existing MySQL server, starting from a CLONE or a dump
     ///
     /// Each database becomes a keyspace, which applications cannot use until `vtctl replica-set open`. After an
@@ -129,6 +135,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             set.findings = super::status::beside(&mut client, Some(name)).await;
             output::print(global.output, &set, ReplicaSet::text)
         }
+        Command::Check(arguments) => check::run(&arguments, &mut client, global).await,
         Command::Create(arguments) => follow::create(&arguments, &mut client, global).await,
         Command::Open { name } => follow::open(&name, &mut client, global).await,
         Command::Forget { name } => follow::forget(&name, &mut client, global).await,

@@ -60,6 +60,7 @@ fn bare_report() -> Report {
         lacks_rows: false,
         starved: false,
         lock_queue: None,
+        differing_tables: Vec::new(),
         followed: None,
         tasks: None,
         workflows: None,

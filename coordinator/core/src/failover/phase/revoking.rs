@@ -73,8 +73,13 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
         return reveal_previous(situation, previous, why_not);
     };
     if let Some(awaited) = awaited(situation, previous, &best.alias) {
+        let why = match best.alias == *previous {
+            true => "which has just failed as primary, is chosen again",
+            false => "whose rows differ, is chosen",
+        };
         return Verdict::Blocked(format!(
-            "waiting for {awaited} to report before {previous}, which has just failed as primary, is chosen again"
+            "waiting for {awaited} to report before {}, {why}",
+            best.alias
         ));
     }
     if best.backlog > 0 {

@@ -13,7 +13,9 @@ use vt_proto::{
 
 use crate::failover::{
     Situation, Verdict,
-    candidate::{ackers_after_switchover, is_lonely, older, position, writer_to_be},
+    candidate::{
+        ackers_after_switchover, has_differing_rows, is_lonely, older, position, writer_to_be,
+    },
     drain::{Departure, departure},
     engines::lacking,
     evidence::{Death, death},
@@ -61,7 +63,15 @@ fn backlog(situation: &Situation<'_>, candidate: &TabletAlias) -> Option<u64> {
     Some(position.received.subtract(&position.executed).count())
 }
 
-/// A switchover that nobody has asked for, to the first acker that is fit. None where nobody is.
+/// The first acker that is fit. One with wrong rows is not chosen while another only has to catch up.
+pub fn best_fit<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<&'a TabletAlias> {
+    let ackers = || situation.record().ackers.iter();
+    let is_right = |acker: &TabletAlias| !has_differing_rows(situation, acker);
+    let has_choice = ackers().any(|it| is_right(it) && able(situation, primary, it).is_ok());
+    ackers().find(|it| (is_right(it) || !has_choice) && fit(situation, primary, it).is_ok())
+}
+
+/// A switchover that nobody has asked for, to the best acker that is fit. None where nobody is.
 pub fn begin(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -70,8 +80,7 @@ pub fn begin(
     evidence: Vec<(String, String)>,
 ) -> Option<Verdict> {
     let record = situation.record();
-    let mut ackers = record.ackers.iter();
-    let candidate = ackers.find(|acker| fit(situation, primary, acker).is_ok())?;
+    let candidate = best_fit(situation, primary)?;
     let message = format!("switchover from {primary} to {candidate} begins: {why}");
     let event = situation.event(kind, message, evidence);
     let switching = ReplicaSet {
