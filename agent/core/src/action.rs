@@ -98,7 +98,7 @@ pub enum Action {
     StopIoThread,
     StartIoThread,
     StartSqlThread,
-    /// Stop both threads and forget the channel. Only when everything received is applied.
+    /// Stop both threads and forget the channel. Only when everything received is applied, or is recorded as lost.
     ResetReplication,
     /// Configure a channel where there is none, with GTID auto-position.
     ConfigureChannel {

@@ -311,7 +311,10 @@ impl Memory {
             }
             Action::StartSqlThread => self.sql_started_ms = Some(now_ms),
             // From now on it answers for nothing until it has caught up.
-            Action::Persist(Record::InDoubt) => self.set_back = GtidSet::new(),
+            Action::Persist(Record::InDoubt) => {
+                self.set_back = GtidSet::new();
+                self.at_risk = None;
+            }
             Action::Persist(Record::RelayLogAtRisk { received }) => {
                 self.at_risk = Some(received.clone());
             }

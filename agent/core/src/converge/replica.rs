@@ -30,6 +30,9 @@ const SEMI_SYNC_SETTLED_MS: u64 = 2_000;
 /// Who need not acknowledge connects so much later: writers wait for those who do, and share their disks and processors.
 const OTHERS_FIRST_MS: u64 = 300;
 
+/// The applier's errors for a relay log that it cannot read: at its start, and later.
+const RELAY_LOG_DAMAGED: [u32; 2] = [13117, 13121];
+
 /// The order to replicate.
 pub(super) struct Order<'a> {
     pub(super) source: &'a Endpoint,
@@ -71,6 +74,9 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
     }
     if let Some(reason) = clone_reason(view, order, server) {
         return copy(view, order, server, &reason);
+    }
+    if let Some(step) = fetch_relay_log_again(view, order, server) {
+        return step;
     }
     if let Some(step) = connect(view, order, server) {
         return step;
@@ -248,6 +254,24 @@ fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Ste
     Some(Step::record(Record::CloneNeeded {
         reason: format!("it cannot apply its relay log: {text} (error {code})"),
     }))
+}
+
+/// A power failure can damage the relay logs of all ackers at once, and the last acker is never cloned. What follows the
+/// damage can never be applied, so it is fetched again while the source is there.
+fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+    let channel = server.channel.as_ref()?;
+    let (code, _) = channel.sql_error.as_ref()?;
+    let has_source = channel.io == ThreadState::On && reached(order, server).is_some();
+    if !(order.acker && has_source && view.memory.is_stuck() && RELAY_LOG_DAMAGED.contains(code)) {
+        return None;
+    }
+    // Failovers must not rely on this tablet until it has caught up.
+    Some(
+        match view.persisted.replaced && view.memory.at_risk.is_none() {
+            true => view.attempt(Action::ResetReplication),
+            false => Step::record(Record::InDoubt),
+        },
+    )
 }
 
 fn clone_reason(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<String> {

@@ -158,6 +158,42 @@ fn only_one_that_does_not_acknowledge_is_copied() {
     ]);
 }
 
+fn damaged(h: &mut Host) {
+    stuck(h);
+    h.channel().source_uuid = Some("source".to_owned());
+    h.channel().sql_error = Some((13117, "corrupted data".to_owned()));
+}
+
+#[test]
+fn an_acker_fetches_a_damaged_relay_log_again() {
+    check_all(vec![
+        (
+            "first it records the loss",
+            Host::replica,
+            damaged,
+            Do(Action::Persist(Record::InDoubt)),
+        ),
+        (
+            "then it discards the log",
+            Host::replica,
+            |h| {
+                damaged(h);
+                h.persisted.apply(&Record::InDoubt);
+            },
+            Do(Action::ResetReplication),
+        ),
+        (
+            "without a source it keeps the log",
+            Host::replica,
+            |h| {
+                damaged(h);
+                h.channel().io = ThreadState::Connecting;
+            },
+            Blocked("SQL thread has stopped"),
+        ),
+    ]);
+}
+
 #[test]
 fn whoever_goes_on_is_not_stuck() {
     type Change = fn(&mut Host);
