@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use tokio::time::Instant;
 use vt_client::Connection;
+use vt_proto::moves::PARKED_PREFIX;
 use vt_store::{Plan, Progress, Store};
 
 use self::table::TableCopy;
@@ -78,6 +79,23 @@ pub async fn restore_beside(
     .await
 }
 
+/// During the switch of a move, all tables of a shard have internal names.
+fn check_open(schema: &str, tables: &[Table]) -> Result<()> {
+    let own = || {
+        tables
+            .iter()
+            .filter(|it| it.schema.eq_ignore_ascii_case(schema))
+    };
+    match own().any(|it| it.name.starts_with(PARKED_PREFIX))
+        && own().all(|it| it.name.starts_with("_vitrail_"))
+    {
+        true => Err(BackupError::Copy(format!(
+            "a move had closed all tables of {schema} at that point in time: choose a time just before its switch began"
+        ))),
+        false => Ok(()),
+    }
+}
+
 fn taken(table: &Table) -> BackupError {
     BackupError::Copy(format!(
         "the table {table} already exists, and a restore never overwrites data: choose another name"
@@ -99,6 +117,9 @@ impl Beside {
             scratch.column("SHOW DATABASES").await?,
             Table::all(scratch).await?,
         );
+        for (from, _) in &self.schemas {
+            check_open(from, &tables)?;
+        }
         tables.retain(|table| {
             !table.name.starts_with(UNFINISHED)
                 && (self.tables.is_empty() || self.tables.contains(&table.name))

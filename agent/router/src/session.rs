@@ -297,20 +297,34 @@ impl Session {
         self.listed.process().hold(self.state.kept_for(), None);
     }
 
+    /// Adapts the session to new routing and to moves. False: the command has been refused.
+    async fn follow_news(&mut self, command: &Command<'_>, sequence: u8) -> Result<bool, End> {
+        if self.worker.topology.has_holds()
+            && self.needs_all_shards(command)
+            && let Err(error) = self.wait_for_open_shards(command).await
+        {
+            return self.reply_error(&error, sequence).await.map(|()| false);
+        }
+        if !self.follow_routing(command, sequence).await? {
+            return Ok(false);
+        }
+        self.leave_old_set(command);
+        if self.replans >= REPLANS_MAX {
+            self.found_shards_closed = self.are_shards_closed(command).await;
+        }
+        Ok(true)
+    }
+
     async fn dispatch(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         let command = match Command::parse(incoming.payload(), self.state.capabilities) {
             Ok(command) => command,
             Err(error) => return Err(self.refuse(error.into(), incoming.reply_sequence).await),
         };
         let sequence = incoming.reply_sequence;
-        if self.has_routing_news() && !Box::pin(self.follow_routing(&command, sequence)).await? {
+        if (self.has_routing_news() || !self.left_behind.is_empty())
+            && !Box::pin(self.follow_news(&command, sequence)).await?
+        {
             return Ok(());
-        }
-        if !self.left_behind.is_empty() {
-            self.leave_old_set(&command);
-        }
-        if self.replans >= REPLANS_MAX {
-            self.found_shards_closed = Box::pin(self.are_shards_closed(&command)).await;
         }
         self.listed.process().begin(command.title(), command.text());
         match command {

@@ -1,9 +1,12 @@
 //! What a move of shards means for a session's transaction, its connection and its reads on replicas.
 
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
 use vt_planner::sharding::{NEUTRAL_SCHEMA, Part};
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
 use vt_proto::moves::{Handover, PARKED_PREFIX};
-use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
 use vt_sql::{Kind, Show, classify, value::string};
 use vt_wire::command::Command;
 
@@ -12,10 +15,13 @@ use crate::backend::own_account::OwnAccount;
 use crate::backend::route::find_replica_set;
 use crate::backend::settle;
 use crate::catalog::is_sharded;
+use crate::error::{RouterError, WorkflowError};
 use crate::state::Written;
 
 /// With the pause before each, about as long as a statement waits for a primary.
 const REPLANS_IN_MOVE_MAX: u8 = 50;
+const CLOSED_TIME_MAX: Duration = Duration::from_secs(10);
+const CLOSED_POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct LeftBehind {
     keyspace: KeyspaceName,
@@ -69,6 +75,43 @@ impl Session {
         let Some(snapshot) = self.state.account.as_ref().map(|it| &it.snapshot) else {
             return false;
         };
+        self.closed_keyspace(snapshot, command).await.is_some()
+            || !self.worker.topology.is_current(snapshot) && self.worker.topology.has_holds()
+    }
+
+    /// Holds a command that needs all shards also in a transaction, and after a failed switch until they are open again.
+    pub(super) async fn wait_for_open_shards(
+        &self,
+        command: &Command<'_>,
+    ) -> Result<(), RouterError> {
+        let began = Instant::now();
+        while let Some(keyspace) = self
+            .closed_keyspace(&self.worker.topology.load(), command)
+            .await
+        {
+            if began.elapsed() >= CLOSED_TIME_MAX {
+                let waited_ms = CLOSED_TIME_MAX.as_millis() as u64;
+                return Err(WorkflowError::SwitchTooLong {
+                    keyspace,
+                    waited_ms,
+                }
+                .into());
+            }
+            if timeout(CLOSED_POLL, self.state.process.interrupted())
+                .await
+                .is_ok()
+            {
+                return Err(RouterError::Interrupted);
+            }
+        }
+        Ok(())
+    }
+
+    async fn closed_keyspace(
+        &self,
+        snapshot: &RoutingSnapshot,
+        command: &Command<'_>,
+    ) -> Option<String> {
         let account = OwnAccount {
             worker: &self.worker,
             process: &self.state.process,
@@ -88,6 +131,19 @@ impl Session {
             else {
                 continue;
             };
+            // The switch waits for a transaction that uses the shards already.
+            if keyspace.is_handing_over()
+                && !(self.state.is_in_transaction() && self.state.uses_moving_shards.get())
+            {
+                return Some(keyspace.name.to_string());
+            }
+            // Reads on replicas must not wait for a primary.
+            if snapshot
+                .replica_set(&shard.replica_set)
+                .is_none_or(|it| it.state == ServingState::Moving)
+            {
+                continue;
+            }
             let list = Vec::from_iter(schemas.iter().map(|it| string("utf8mb4", it.as_bytes())))
                 .join(", ");
             let sql = format!(
@@ -98,11 +154,11 @@ impl Session {
             let found = account
                 .rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
                 .await;
-            if found.is_ok_and(|it| !it.is_empty()) || !self.worker.topology.is_current(snapshot) {
-                return true;
+            if found.is_ok_and(|it| !it.is_empty()) {
+                return Some(keyspace.name.to_string());
             }
         }
-        false
+        None
     }
 
     /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if

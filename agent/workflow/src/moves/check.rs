@@ -3,7 +3,12 @@
 use vt_backup::Server;
 use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};
 
-use super::{control::SETTINGS, job::Job, parking::RENAME_MS, programs::check_programs};
+use super::{
+    control::SETTINGS,
+    job::Job,
+    parking::{RENAME_MS, name_problems},
+    programs::check_programs,
+};
 use crate::error::Result;
 use crate::plan::table::list;
 use crate::run::session::{Session, number};
@@ -25,6 +30,11 @@ pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
         ));
     }
     check_programs(&mut session, &job, &mut checked).await?;
+    if job.is_giver {
+        checked
+            .problems
+            .extend(name_problems(&mut session, &job).await?);
+    }
     if let Some(tables) = job.tables() {
         check_tables(&mut session, &job, tables, &mut checked).await?;
         return Ok(checked);
@@ -73,7 +83,7 @@ async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) 
     );
     let count = session.number(&sql).await?;
     if let seconds @ 1.. = count * RENAME_MS / 1_000 {
-        checked.warnings.push(format!("the switch renames {count} tables, so statements for them will wait about {seconds} s; moving fewer shards at a time shortens that"));
+        checked.warnings.push(format!("the switch renames {count} tables, so statements for them will wait about {seconds} s, and fail after the routers' hold_time_ms; moving fewer shards at a time shortens that"));
     }
     Ok(())
 }

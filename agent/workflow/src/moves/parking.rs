@@ -8,10 +8,12 @@ use vt_proto::workflow::Mark;
 
 use super::{control::Control, job::Job};
 use crate::error::{Error, Result};
+use crate::plan::table::list;
 use crate::run::session::Session;
 
 /// What renaming one table takes on an idle machine.
 pub const RENAME_MS: u64 = 7;
+const NAME_LENGTH_MAX: usize = 64;
 /// No name contains it.
 const SEPARATOR: &str = "\0";
 
@@ -70,6 +72,39 @@ pub async fn table_names(
         all.push(names);
     }
     Ok(all)
+}
+
+/// Why the tables could not be parked. MySQL also renames the constraints whose names look generated.
+pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
+    let moves = format!(
+        "table_schema IN ({}) AND {}",
+        list(&job.schemas),
+        job.has_table("table_name")
+    );
+    let rest_max = NAME_LENGTH_MAX - parked_name(b"").len();
+    let sql = format!(
+        "SELECT DISTINCT constraint_name, table_name FROM information_schema.table_constraints WHERE {moves} \
+         AND constraint_type IN ('CHECK', 'FOREIGN KEY') AND CHAR_LENGTH(constraint_name) > CHAR_LENGTH(table_name) + {rest_max}"
+    );
+    let mut problems = Vec::new();
+    for [name, table] in session.texts(&sql).await? {
+        if ["chk", "ibfk"].iter().any(|it| {
+            name.to_lowercase()
+                .starts_with(&format!("{}_{it}_", table.to_lowercase()))
+        }) {
+            problems.push(format!("constraint {name} would get too long a name when the switch renames {table}: give it a name that does not begin with the table's"));
+        }
+    }
+    let sql = format!(
+        "SELECT DISTINCT GROUP_CONCAT(table_name ORDER BY table_name SEPARATOR ' and ') FROM information_schema.tables \
+         WHERE {moves} AND table_type = 'BASE TABLE' GROUP BY table_schema, CRC32(table_name) HAVING COUNT(*) > 1"
+    );
+    let clashes = session.column(&sql).await?.into_iter();
+    problems.extend(
+        clashes
+            .map(|it| format!("tables {it} would get the same internal name: rename one of them")),
+    );
+    Ok(problems)
 }
 
 /// The comment for the renames of a switch. Streams follow shards, but must end where a keyspace loses or gains tables.
