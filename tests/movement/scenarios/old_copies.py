@@ -3,10 +3,12 @@
 import os
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from pathlib import Path
 
 from ..cluster import MAIN, SECOND, USER
-from ..copies import cut_off_router
+from ..copies import back_up, cut_off_router
 from ..expect import PATIENCE_SECONDS, Cases, contains, equal, expect, fails, until
 from ..session import HOST, Session
 from ..shop import Shop
@@ -68,6 +70,15 @@ def the_old_copy_cannot_be_read(stage: Stage) -> None:
         stage.application(name).run("SELECT * FROM nothing")
     move.finish("complete")
     cases.finish()
+
+
+@scenario(150)
+def tables_that_cannot_be_renamed_are_refused_before_the_copy(stage: Stage) -> None:
+    """The two names have the same CRC-32."""
+    name, check = stock(stage, table="plumless"), "buckeroo_chk_" + "x" * 36
+    stage.application(name).run(f"CREATE TABLE buckeroo (id INT PRIMARY KEY, CONSTRAINT {check} CHECK (id > 0))")
+    with fails(check, "buckeroo and plumless"):
+        stage.move(name, SECOND, COPY)
 
 
 @scenario(151)
@@ -133,7 +144,7 @@ def named_locks_are_lost_when_the_first_shard_moves(stage: Stage) -> None:
     homes = [it["replica_set"] for it in stage.cluster.vtctl("shard", "list", shop.name)]
     target, session = next(it for it in homes if it != homes[0]), stage.application(shop.name)
     read = f"SELECT id FROM item WHERE owner = {owner_in(homes.index(target))} LIMIT 1"
-    session.run("SET autocommit = 0", read, "SELECT GET_LOCK('job', 0)", "COMMIT", "SET autocommit = 1")
+    session.run(read, "SET autocommit = 0", read, "SELECT GET_LOCK('job', 0)", "COMMIT", "SET autocommit = 1")
     stage.move(f"{shop.name}/-40", target, COPY).switch_and_complete()
     with fails("9003"):
         session.run(read)
@@ -160,6 +171,19 @@ def no_snapshot_shows_an_incomplete_copy(stage: Stage) -> None:
     cases.finish()
 
 
+@scenario(153)
+def a_prepared_text_does_not_read_the_copy_at_an_old_snapshot(stage: Stage) -> None:
+    name, session = stock(stage), stage.application(stock(stage))
+    session.run(f"PREPARE s FROM 'SELECT n FROM {name}.item'")
+    move = stage.move(name, SECOND, COPY)
+    move.do("switch")
+    stage.application(name).run("UPDATE item SET n = 6")
+    session.run("BEGIN", "SELECT * FROM item")
+    move.do("back")
+    with fails("1213"):
+        session.run("EXECUTE s")
+
+
 @scenario(154)
 def a_failed_switch_gives_the_tables_their_names_back(stage: Stage) -> None:
     name = stock(stage)
@@ -168,13 +192,19 @@ def a_failed_switch_gives_the_tables_their_names_back(stage: Stage) -> None:
     blocker, old, session = stage.admin(stage.cluster.primary(SECOND)), stage.admin(), stage.application(name)
     move.do("switch")
     move.do("back")
+    lister = stage.application(name)
+    lister.run("BEGIN")
     # It keeps the other primary from renaming its copy, after this one has closed.
     blocker.run(f"ALTER SCHEMA {name} READ ONLY = 0")
     parked = blocker.value(f"SHOW TABLES FROM {name}")
     blocker.run("BEGIN", f"SELECT * FROM {name}.{parked}")
     move.do("switch", "--no-wait")
     until("the tables are closed", lambda: old.value(f"SHOW TABLES FROM {name}") == parked)
-    session.run("UPDATE item SET n = 6")
+    with ThreadPoolExecutor() as pool:
+        listed = pool.submit(lister.column, "SHOW TABLES")
+        session.run("UPDATE item SET n = 6")
+        equal(listed.result(), ["item"], "the tables in an open transaction")
+    lister.run("COMMIT")
     move.wait_for_words("switch_failure", "not applied in time")
     blocker.run("COMMIT")
     move.wait("switched")
@@ -193,3 +223,20 @@ def many_tables_switch_there_and_back(stage: Stage) -> None:
     move.do("switch")
     move.back_and_cancel()
     equal(session.column("SHOW TABLES"), tables, "the tables")
+
+
+@scenario(160, own_cluster=(2, 2))
+def a_restore_to_the_middle_of_a_switch_is_refused(stage: Stage) -> None:
+    cluster, name, old = stage.cluster, stock(stage), stage.admin()
+    back_up(cluster, MAIN)
+    move = stage.move(name, SECOND, COPY)
+    move.wait("ready")
+    with cluster.admin(cluster.primary(SECOND)) as blocker:
+        blocker.run(f"LOCK TABLES `{move.control}`.move READ")
+        move.do("switch", "--no-wait")
+        until("the tables are closed", lambda: old.value(f"SHOW TABLES FROM {name}") != "item")
+        moment = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S.%f")
+        move.wait_for_words("switch_failure", "not applied in time")
+    move.wait("switched")
+    with fails("a move had closed"):
+        cluster.vtctl("restore", "keyspace", name, f"--as={name}_then", f"--to={moment}")

@@ -3,7 +3,7 @@
 import os
 
 from ..cluster import MAIN, SECOND, USER
-from ..expect import equal, fails, same_rows
+from ..expect import equal, fails, same_rows, until
 from ..shop import Shop, keyspace_id, shard_of
 from ..stage import Stage, scenario
 from ..workflow import SHARDS, Workflow
@@ -91,6 +91,9 @@ def tables_move_to_another_keyspace_and_both_names_work_meanwhile(stage: Stage) 
     with fails("could not use the tables"):
         start(stage, *words)
     cluster.vtctl("user", "grant", USER, "write", new)
+    # A pooled connection that selects the keyspace before its server has the grant keeps the lesser rights.
+    server = stage.admin(cluster.primary(SECOND))
+    until("the server has the grant", lambda: server.value(f"SELECT update_priv FROM mysql.db WHERE user = '{USER}' AND db = '{new}'") == "Y")
     sessions = [stage.application(it) for it in (old, new)]
     with shop.load() as load:
         for commands in (("switch", "back", "cancel"), ("diff", "switch", "back", "switch")):
