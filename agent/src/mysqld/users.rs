@@ -203,6 +203,15 @@ impl Account {
         server_password(secret, &self.name, self.mark)
     }
 
+    /// Spells the schemas in `held` as this account does, for a server that stores them in lower case.
+    pub fn respell(&self, held: &mut Held) {
+        for schema in self.schemas.keys() {
+            if let Some(privileges) = held.schemas.remove(&schema.to_ascii_lowercase()) {
+                held.schemas.insert(schema.clone(), privileges);
+            }
+        }
+    }
+
     /// Whether it has exactly what it shall have.
     #[must_use]
     pub fn is_as(&self, held: &Held) -> bool {

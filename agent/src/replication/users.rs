@@ -72,7 +72,13 @@ pub async fn settle(
     known: &mut Prints,
 ) -> Result<Left, AccountsError> {
     be_alone(&mut conn).await?;
-    let found = find(&mut conn).await?;
+    let mut found = find(&mut conn).await?;
+    let ignores_case: Vec<bool> = conn.rows("SELECT @@lower_case_table_names <> 0").await?;
+    for account in wanted.iter().filter(|_| ignores_case == [true]) {
+        if let Some(found) = found.get_mut(&account.name) {
+            account.respell(&mut found.held);
+        }
+    }
     let is_due = |account: &&Account| match found.get(&account.name) {
         None => true,
         Some(found) => {
