@@ -21,7 +21,7 @@ use super::passwords::Passwords;
 /// A stream that brought no report for so long does not keep another host away: agents report several times a second.
 const HELD: Duration = Duration::from_secs(3);
 
-/// Questions on their way to one agent, and as many that wait for its answer: an operator asks one after the other.
+/// Questions on their way to one agent, and as many that wait for its answer. Many schema changes may be checked at once.
 pub const ASKS_MAX: usize = 16;
 
 /// A question to an agent, and who waits for the answer.

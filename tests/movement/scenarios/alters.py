@@ -229,7 +229,7 @@ def an_online_change_does_not_block_in_silence(stage: Stage) -> None:
     equal(stage.cluster.vtctl("workflow", "list"), [], "the workflows for a temporary table")
 
 
-@scenario(138, own_cluster=(1, 1))
+@scenario(138, own_cluster=(1, 2))
 def a_slow_server_ends_no_workflow_and_no_check(stage: Stage) -> None:
     cluster, name = stage.cluster, stage.keyspace()
     session = stage.application(name)
@@ -244,6 +244,6 @@ def a_slow_server_ends_no_workflow_and_no_check(stage: Stage) -> None:
         workflow.wait("ready")
     engines = set(cluster.victims("engine"))
     with frozen(cluster.victims("mysqld")):
-        until("a probe is missed", lambda: cluster.vtctl("replica-set", "show", MAIN)["tablets"][0]["report"]["mysqld"] != "running")
+        until("a probe is missed", lambda: any(it["report"]["mysqld"] != "running" for it in cluster.vtctl("replica-set", "show", MAIN)["tablets"]))
     workflows[0].do("switch")
     expect(set(cluster.victims("engine")) == engines, "the workflows' processes were started again")
