@@ -64,6 +64,7 @@ mod tests {
             "keyspace create commerce --replica-set main --no-wait",
             "schema apply --keyspace commerce --sql SELECT",
             "vschema show commerce",
+            "vschema check-lookups commerce --repair",
             "events --subject replica-set/main --follow",
             "why main --epoch 7 -o json",
             "lost list main",
