@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pymysql
 
-from .cluster import MAIN, Cluster
+from .cluster import MAIN, TIME_ZONE, Cluster
 from .expect import equal, until
 from .session import HOST, Session
 
@@ -27,32 +27,40 @@ def position(cluster: Cluster, keyspace: str) -> str:
 
 
 @contextmanager
+def plain_server(cluster: Cluster, *settings: str) -> Iterator[str]:
+    """A mysqld outside the cluster, in the same time zone. Yields its socket, where root has no password."""
+    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
+        mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data", *settings]
+        subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
+        options = ["--skip-networking", "--loose-mysqlx=0", "--secure-file-priv=NULL", f"--socket={folder}/socket"]
+        with subprocess.Popen([*mysqld, *options], env={**os.environ, "TZ": TIME_ZONE}, stderr=subprocess.DEVNULL) as server:
+            try:
+
+                def answers() -> bool:
+                    with suppress(pymysql.MySQLError), Session(unix_socket=f"{folder}/socket", user="root"):
+                        return True
+                    return False
+
+                until("the plain server has started", answers)
+                yield f"{folder}/socket"
+            finally:
+                server.kill()
+
+
+@contextmanager
 def plain_replica(cluster: Cluster, keyspace: str, is_of_keyspace: bool = False) -> Iterator[Session]:
     """A mysqld outside the cluster that follows `main`, or the log of the keyspace, through a router from now on."""
     cluster.vtctl("user", "create", f"cdc_{keyspace}", "--grant=read,stream:*", stdin=cluster.password + "\n")
-    with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
-        mysqld = [f"{os.environ['VT_MYSQL_PREFIX']}/bin/mysqld", "--no-defaults", "--user=root", f"--datadir={folder}/data"]
-        subprocess.run([*mysqld, "--initialize-insecure"], check=True, capture_output=True, timeout=120)
-        options = ["--skip-networking", "--loose-mysqlx=0", "--gtid-mode=ON", "--enforce-gtid-consistency", "--server-id=77", "--secure-file-priv=NULL"]
-        with subprocess.Popen([*mysqld, *options, f"--socket={folder}/socket"], stderr=subprocess.DEVNULL) as server:
-            try:
-
-                def connect() -> Session | None:
-                    with suppress(pymysql.MySQLError):
-                        return Session(unix_socket=f"{folder}/socket", user="root")
-                    return None
-
-                with until("the replica has started", connect) as replica:
-                    replica.run(
-                        f"SET GLOBAL gtid_purged = '{position(cluster, keyspace if is_of_keyspace else '')}'",
-                        f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{HOST}', SOURCE_PORT = {min(cluster.routers.values())}, "
-                        f"SOURCE_USER = 'cdc_{keyspace}|{keyspace}{'@keyspace' * is_of_keyspace}', SOURCE_PASSWORD = '{cluster.password}', "
-                        "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HEARTBEAT_PERIOD = 0.05, SOURCE_CONNECT_RETRY = 1",
-                        "START REPLICA",
-                    )
-                    yield replica
-            finally:
-                server.kill()
+    settings = ("--gtid-mode=ON", "--enforce-gtid-consistency", "--server-id=77")
+    with plain_server(cluster, *settings) as path, Session(unix_socket=path, user="root") as replica:
+        replica.run(
+            f"SET GLOBAL gtid_purged = '{position(cluster, keyspace if is_of_keyspace else '')}'",
+            f"CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{HOST}', SOURCE_PORT = {min(cluster.routers.values())}, "
+            f"SOURCE_USER = 'cdc_{keyspace}|{keyspace}{'@keyspace' * is_of_keyspace}', SOURCE_PASSWORD = '{cluster.password}', "
+            "SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HEARTBEAT_PERIOD = 0.05, SOURCE_CONNECT_RETRY = 1",
+            "START REPLICA",
+        )
+        yield replica
 
 
 @contextmanager

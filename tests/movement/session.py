@@ -46,7 +46,3 @@ class Session:
 
     def value(self, sql: str) -> Any:
         return next(iter(self.column(sql)), None)
-
-
-def quoted(name: str) -> str:
-    return "`" + name.replace("`", "``") + "`"

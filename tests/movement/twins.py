@@ -1,7 +1,8 @@
 """Two keyspaces that get the same statements. Workflows change the first. The second shows what MySQL makes of them."""
 
 from .expect import equal, same_rows
-from .session import Session, quoted
+from .names import quoted
+from .session import Session
 from .stage import Stage
 from .workflow import Workflow, shard_schemas
 

@@ -3,7 +3,7 @@
 import pymysql
 
 from ..expect import Cases, equal, expect
-from ..session import quoted
+from ..names import quoted
 from ..stage import Stage, scenario
 from ..twins import Twins
 

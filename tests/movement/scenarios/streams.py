@@ -17,6 +17,8 @@ GTID = r"[0-9a-f-]{36}:\d+"
 class Consumer:
     """mysqlbinlog at a router. It begins at the present end of the log, and keeps its position between reads."""
 
+    output_options: tuple[str, ...] = ("--verbose", "--base64-output=DECODE-ROWS")
+
     def __init__(self, stage: Stage, keyspace: str, scope: str) -> None:
         self.cluster, name = stage.cluster, f"cdc{next(SERIALS)}"
         self.user = f"{name}|{keyspace}"
@@ -32,7 +34,7 @@ class Consumer:
             str(Path(os.environ["VT_MYSQL_PREFIX"]) / "bin" / "mysqlbinlog"), "--no-defaults", f"--host={HOST}",
             f"--port={port or self.cluster.routers[min(self.cluster.routers)]}", f"--user={self.user}",
             "--read-from-remote-master=BINLOG-DUMP-GTIDS" if self.cluster.version < (8, 4) else "--read-from-remote-source=BINLOG-DUMP-GTIDS",
-            "--to-last-log", "--verbose", "--base64-output=DECODE-ROWS", f"--exclude-gtids={self.gtid_set()}", "any",
+            "--to-last-log", *self.output_options, f"--exclude-gtids={self.gtid_set()}", "any",
         ]
         environment = {**os.environ, "MYSQL_PWD": self.cluster.password}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, errors="replace", check=False, timeout=PATIENCE_SECONDS)
