@@ -38,6 +38,7 @@ check: ## formatting and lints
 	cargo fmt --all --check
 	$(scripts)/lint-scripts
 	python3 -B -m unittest discover --quiet --start-directory tests/long
+	python3 -B -m unittest discover --quiet --start-directory tests/lives --top-level-directory tests
 	python3 -B tests/bench/test_tables.py --quiet
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 

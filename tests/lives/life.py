@@ -1,0 +1,137 @@
+"""A life as data.
+
+Parts can be removed from it without making it wrong: no expected result is stored, because the plain server gives those.
+"""
+
+import json
+from dataclasses import asdict, dataclass, field, is_dataclass
+from typing import Any, get_args, get_origin, get_type_hints
+
+# Every table has these columns. ID is unique, CODE can be, GROUP is shared by several rows, and updates raise COUNT.
+ID, GROUP, CODE, COUNT = "id", "Group", "code", "n"
+# A further column of the primary key, in some tables.
+PART = "key part"
+
+
+@dataclass(frozen=True)
+class Column:
+    name: str
+    type: str
+    options: str = "NULL"
+    # The column that it is generated from.
+    source: str = ""
+
+
+@dataclass(frozen=True)
+class Table:
+    name: str
+    columns: list[Column]
+    keys: list[str]
+    options: str = ""
+    # The table whose ID this one's GROUP refers to, and the actions of that foreign key.
+    parent: str = ""
+    actions: str = ""
+
+    def column(self, name: str) -> Column:
+        return next(it for it in self.columns if it.name == name)
+
+
+@dataclass(frozen=True)
+class Client:
+    """The settings of a writer's session."""
+
+    charset: str = "utf8mb4"
+    variables: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Statement:
+    verb: str
+    table: str
+    # SQL for each column. An UPDATE has one row.
+    rows: list[dict[str, str]] = field(default_factory=list)
+    where: str = "TRUE"
+    comment: str = ""
+
+
+@dataclass(frozen=True)
+class Transaction:
+    client: int
+    statements: list[Statement]
+    # Empty for a statement with autocommit.
+    begin: str = ""
+    end: str = "COMMIT"
+    # After `begin`, it waits for the operator's command.
+    lingers: bool = False
+
+
+@dataclass(frozen=True)
+class Phase:
+    """A command of the operator, with the writes during and after it. Rows are compared after each phase."""
+
+    command: str
+    during: list[Transaction] = field(default_factory=list)
+    after: list[Transaction] = field(default_factory=list)
+    # The process that is killed meanwhile, or "switchover".
+    fault: str = ""
+
+
+@dataclass(frozen=True)
+class Layout:
+    shards: int = 1
+    vschema: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Alter:
+    table: str = ""
+    clauses: str = ""
+    # The clauses that reverse it exactly, if there are any.
+    undo: str = ""
+    client: int = 0
+
+
+@dataclass(frozen=True)
+class Step:
+    kind: str
+    phases: list[Phase]
+    # Chooses among what exists when it is played: shards, replica sets, earlier moments.
+    choice: int = 0
+    layout: Layout = field(default_factory=Layout)
+    alter: Alter = field(default_factory=Alter)
+
+
+@dataclass(frozen=True)
+class Servers:
+    tablets: int
+    settings: dict[str, str]
+
+
+@dataclass(frozen=True)
+class Life:
+    seed: int
+    servers: Servers
+    prefix: str
+    tables: list[Table]
+    layout: Layout
+    replica_sets: list[str]
+    clients: list[Client]
+    steps: list[Step]
+
+    @property
+    def needs_empty_set(self) -> bool:
+        return any(it.kind == "clone" for it in self.steps)
+
+
+def to_json(life: Life) -> str:
+    return json.dumps(asdict(life), indent=1, ensure_ascii=False) + "\n"
+
+
+def from_json(text: str) -> Life:
+    def build(kind: Any, value: Any) -> Any:
+        if isinstance(kind, type) and is_dataclass(kind):
+            hints = get_type_hints(kind)
+            return kind(**{name: build(hints[name], it) for name, it in value.items()})
+        return [build(get_args(kind)[0], it) for it in value] if get_origin(kind) is list else value
+
+    return build(Life, json.loads(text))

@@ -1,0 +1,70 @@
+"""A consumer that keeps a copy of the tables by their keys: the plain server applies the row events of the keyspace's log."""
+
+import re
+
+from movement.expect import equal
+from movement.names import quoted
+from movement.scenarios.streams import GTID, Consumer
+from movement.session import HOST, Session
+
+from .life import ID, Client
+from .sql import foreign_key
+from .world import Refusal, World
+from .writers import ask
+
+NO_SUCH_TABLE = 1146
+
+
+class Stream(Consumer):
+    output_options = ()
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world.stage, f"{world.home}@keyspace", "*")
+        self.world, self.name, self.keyspace = world, self.user.partition("|")[0], world.home
+        self.begin()
+
+    def begin(self) -> None:
+        """Copies the tables as they are, and reads on from here."""
+        world, plain = self.world, self.world.plain
+        self.keyspace, self.user = world.home, f"{self.name}|{world.home}@keyspace"
+        plain.run(f"USE {world.empty_schema(self.keyspace)}")
+        for table in world.life.tables:
+            name, columns = quoted(table.name), ", ".join(quoted(it.name) for it in world.fields[table.name] if not it.is_generated)
+            plain.run(f"CREATE TABLE {name} LIKE {world.twin}.{name}", f"ALTER TABLE {name} DROP KEY by_code")
+            plain.run(f"INSERT INTO {name} ({columns}) SELECT {columns} FROM {world.twin}.{name} ORDER BY {ID}")
+            if table.actions:
+                # InnoDB does not log what a cascade changes.
+                plain.run(f"ALTER TABLE {name} ADD {foreign_key(table)}")
+        with Session(host=HOST, port=world.port(0), user=self.user, password=self.cluster.password) as session:
+            self.position = [session.rows("SHOW MASTER STATUS" if self.cluster.version < (8, 2) else "SHOW BINARY LOG STATUS")[0][4]]
+        world.is_redefined, self.is_spread = False, len(world.replica_sets()) > 1
+
+    def check(self) -> None:
+        world, self.text = self.world, ""
+        if world.is_redefined:
+            self.begin()
+            return
+        switches: list[str] = []
+        while "a workflow switched" in (error := self.read()) and error not in switches:
+            switches.append(error)
+            self.position += re.findall(GTID, error)[:1]
+        if "compressed" in error and "binlog_transaction_compression" in world.life.servers.settings:
+            raise Refusal("the log of a keyspace, with compressed transactions")
+        equal(error, "", "the stream's error")
+        self.position = [self.gtid_set()]
+        if switches and self.keyspace != world.home:
+            self.begin()
+            return
+        self.apply()
+        for it in world.contents(with_generated=False):
+            it.expect(it.read(world.plain, self.keyspace), "at the stream's consumer")
+
+    def apply(self) -> None:
+        self.is_spread |= len(self.world.replica_sets()) > 1
+        # A row that changes its replica set can arrive before it has left. Elsewhere a repeated change is an error.
+        with self.world.direct(Client(variables={"rbr_exec_mode": "IDEMPOTENT" if self.is_spread else "STRICT"})) as session:
+            for sql in re.findall(r"(?m)^BINLOG '\n[^']*'", self.text):
+                answer = ask(session, sql)
+                if not (answer.error == NO_SUCH_TABLE and re.search(r"\.lookup\d", answer.message)):
+                    equal(answer.message, "", "the error of applying the stream")
+                session.run("COMMIT")

@@ -1,0 +1,163 @@
+"""The operator's part of a workflow, and what it means for the plain server."""
+
+import json
+import re
+
+from movement.copies import back_up
+from movement.expect import Failure, equal, expect, until
+from movement.names import quoted
+from movement.workflow import Workflow
+
+from .life import Client, Step
+from .world import NOT_SUPPORTED, Refusal, World
+from .writers import Answer, ask
+
+POSTPONED = ("--postpone", "--no-wait")
+
+
+class Operator:
+    def __init__(self, world: World, step: Step) -> None:
+        self.world, self.step = world, step
+        self.workflow: Workflow | None = None
+        self.is_switched = False
+        # The vschema and the keyspace that are not in use. A switch exchanges them with those of the world.
+        self.other = (step.layout.vschema or world.vschema, world.home)
+        # The replica set that gets rows from another.
+        self.target = ""
+
+    def start(self) -> None:
+        world, step, shards = self.world, self.step, self.world.shards()
+        at, rest = step.choice % len(shards), step.choice // len(shards)
+        source = shards[at]["replica_set"]
+        other = next(it for it in world.cluster.sets if it != source)
+        names = [f"{world.home}/{it['range']}" for it in shards if it["replica_set"] == source]
+        chosen = names[rest % len(names) :] if world.vschema else [world.home]
+        match step.kind:
+            case "shard":
+                options = (f"--shards={step.layout.shards}", "--vschema=-", "--no-wait")
+                world.vtctl("keyspace", "shard", world.home, *options, stdin=json.dumps(step.layout.vschema))
+            case "split":
+                world.vtctl("shard", "split", chosen[0], f"--parts={2 + rest // 7 % 2}", *POSTPONED)
+            case "merge":
+                world.vtctl("shard", "merge", *(chosen[:2] if len(chosen) > 1 else names[-2:]), *POSTPONED)
+            case "copy" | "clone":
+                self.target = other
+                world.vtctl("shard", "move", *chosen, f"--to={other}", f"--method={step.kind}", *POSTPONED)
+            case "move tables":
+                self.target, self.other = other, (world.vschema, world.new_keyspace(f"--replica-set={other}"))
+                world.vtctl("tables", "move", *world.fields, f"--from={world.home}", f"--to={self.other[1]}", *POSTPONED)
+            case _:
+                raise ValueError(f"there is no step {step.kind!r}")
+        expect(self.find_workflow(), "no workflow has started")
+
+    def find_workflow(self) -> bool:
+        for it in self.world.cluster.vtctl("workflow", "list"):
+            if it["keyspace"] == self.world.keyspace:
+                self.workflow = Workflow(self.world.cluster, str(it["id"]))
+                self.workflow.do("pace", "fast")
+        return self.workflow is not None
+
+    def command(self, *words: str) -> None:
+        assert self.workflow
+        self.world.vtctl("workflow", words[0], str(self.workflow.id), *words[1:])
+
+    def begin(self, command: str) -> None:
+        """Returns at once where it can, so that a fault hits the command."""
+        if command == "start":
+            self.start()
+        elif command in ("switch", "back"):
+            self.command(command, "--no-wait")
+        else:
+            if command == "complete" and self.target and self.world.cluster.vtctl("backup", "list"):
+                back_up(self.world.cluster, self.target)
+            self.command(command)
+
+    def wait(self, command: str) -> str:
+        """Returns the error if the workflow has stopped."""
+        workflow = self.workflow
+        if not workflow or command in ("complete", "cancel"):
+            return ""
+        workflow.wait("stopped", *(["switched"] if command == "switch" else ["ready", "switched back"]))
+        until("the switch is verified", lambda: (it := workflow.show()).get("verification") != "running" or it["error"])
+        shown = workflow.show()
+        expect(shown.get("verification") != "failed", f"the verification has failed: {shown['error']}")
+        return shown["error"] if shown["state"] == "stopped" else ""
+
+    def finish(self, command: str, error: str) -> None:
+        """Runs when the writers have paused."""
+        if error:
+            self.explain(command, error)
+        if command in ("switch", "back"):
+            self.is_switched = command == "switch"
+            self.follow_switch()
+
+    def explain(self, command: str, error: str) -> None:
+        """Fails unless the rows are a reason to stop. Every row that is drawn can be sharded and moved."""
+        raise Failure(f"the workflow has stopped: {error}")
+
+    def follow_switch(self) -> None:
+        world = self.world
+        self.other, (world.vschema, world.home) = (world.vschema, world.home), self.other
+
+
+class AlterOperator(Operator):
+    def __init__(self, world: World, step: Step) -> None:
+        super().__init__(world, step)
+        variables = {} if step.kind == "alter" else world.life.clients[step.alter.client].variables
+        # A router copies no table for a session that has user variables.
+        self.client = Client(variables={name: it for name, it in variables.items() if not name.startswith("@")})
+        self.head = f"ALTER TABLE {quoted(step.alter.table)} "
+        self.answer = Answer()
+
+    def start(self) -> None:
+        world, sql = self.world, self.head + self.step.alter.clauses
+        if self.step.kind == "alter":
+            world.vtctl("schema", "apply", "--keyspace", world.home, "--sql", sql, *POSTPONED)
+        else:
+            with world.routed(self.client, self.step.alter.client) as session:
+                if self.step.kind == "alter in session":
+                    session.run("SET @@ddl_strategy = 'vitess --postpone-completion'")
+                self.answer = ask(session, sql)
+            world.note(f"{self.client}: {sql} -> {self.answer}")
+            if self.answer.error == NOT_SUPPORTED or "vitrail: online schema change: " in self.answer.message:
+                raise Refusal(self.answer.message)
+        self.find_workflow()
+
+    def alter_twin(self, clauses: str) -> str:
+        """Returns MySQL's error."""
+        with self.world.direct(self.client) as session:
+            answer = ask(session, self.head + clauses)
+            if self.workflow and "MODIFY" not in clauses and re.search(r"Incorrect date(time)? value", answer.message):
+                # Invalid dates survive a copy that does not convert them.
+                session.run("SET sql_mode = 'ALLOW_INVALID_DATES'")
+                answer = ask(session, self.head + clauses)
+        self.world.read_definitions()
+        return answer.message
+
+    def finish(self, command: str, error: str) -> None:
+        if self.workflow:
+            super().finish(command, error)
+            return
+        wanted, found = self.alter_twin(self.step.alter.clauses), self.answer.message
+        expect(bool(found) == bool(wanted), f"{self.head}{self.step.alter.clauses}: expected {wanted or 'OK'}, found {found or 'OK'}")
+
+    def explain(self, command: str, error: str) -> None:
+        assert self.workflow
+        alter = self.step.alter
+        expect(not alter.undo or "UNIQUE" in alter.clauses, f"the workflow has stopped: {error}")
+        if self.workflow.show()["switched"]:
+            raise Failure(f"the way back has stopped: {error}")
+        # The row that it names may have changed since.
+        self.command("resume")
+        if command == "switch":
+            self.begin(command)
+        if error := self.wait(command):
+            # A copy never cuts a value, even for a session that is not strict.
+            self.client.variables["sql_mode"] = f"CONCAT('STRICT_ALL_TABLES,', {self.client.variables.get('sql_mode', '@@sql_mode')})"
+            expect(self.alter_twin(alter.clauses), f"MySQL can {alter.clauses}, but the workflow has stopped: {error}")
+            self.command("cancel")
+            raise Refusal("an ALTER TABLE that MySQL refuses too in strict mode")
+
+    def follow_switch(self) -> None:
+        clauses = self.step.alter.clauses if self.is_switched else self.step.alter.undo
+        equal(self.alter_twin(clauses), "", f"MySQL's error for {clauses}, which the workflow has done")
