@@ -1,5 +1,6 @@
 """Restores, exports and commits are whole, or say that they are not. Also the past of a deleted replica set."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from datetime import UTC, datetime
@@ -8,9 +9,9 @@ from pathlib import Path
 from ..bank import SETS, TRANSFERS, Bank, require_atomic_commits, transfer
 from ..cluster import MAIN, SECOND, USER, Cluster, frozen, kill
 from ..copies import back_up
-from ..expect import contains, equal, expect, fails, same_rows, until
+from ..expect import Cases, contains, equal, expect, fails, same_rows, until
 from ..session import HOST, Session
-from ..stage import SERIALS, Stage, scenario
+from ..stage import SERIALS, Stage, scenario, vschema_of
 
 
 def now() -> str:
@@ -195,3 +196,33 @@ def the_past_of_a_deleted_replica_set_can_be_restored(stage: Stage) -> None:
     equal(stage.application(restored(stage, dropped, f"--backup={backup}", moment)).column("SELECT i FROM t"), [1], "the rows")
     cluster.vtctl("backup", "delete", backup, "--force")
     until("the backup is gone", lambda: backup not in str(cluster.vtctl("backup", "list")), pause=0.5)
+
+
+@scenario(125)
+def an_export_keeps_values_that_print_like_others(stage: Stage) -> None:
+    cluster, cases = stage.cluster, Cases()
+    query = "SELECT id, ATAN2(f, -1), ATAN2(d, -1), f + 0e0, d, CAST(day AS CHAR), j->>'$[1]', HEX(s) FROM t"
+    for options in [(), ("--sharded", "--shards=4", f"--replica-set={MAIN}", f"--replica-set={SECOND}")]:
+        with cases.case("sharded" if options else "unsharded"):
+            source, target = stage.keyspace(*options), stage.keyspace(*options)
+            for keyspace in (source, target) if options else ():
+                cluster.vtctl("vschema", "apply", "--keyspace", keyspace, "-", stdin=json.dumps(vschema_of(t=("id", "xxhash"))))
+            session, file = stage.application(source), str(cluster.folder / f"{source}.sql")
+            session.run(
+                "SET sql_mode = 'ALLOW_INVALID_DATES'",
+                "CREATE TABLE t (id INT PRIMARY KEY, f FLOAT, d DOUBLE, day DATE, j JSON, s VARCHAR(9) CHARSET cp932, g INT AS (id + 1))",
+                "INSERT INTO t (id, f, d, day, j, s) VALUES (1, -0e0, -0e0, '2026-02-31', JSON_ARRAY(1.50, DATE'2026-01-02'), _cp932 x'8790'), "
+                "(2, 1.2345678, 1e-300, '2026-01-01', '[1, 2.5]', 'a'), (3, NULL, NULL, NULL, NULL, NULL)",
+            )
+            said = cluster.run_vtctl("backup", "export", source, file)
+            equal(said.returncode, 0, said.stderr)
+            cluster.vtctl("keyspace", "import", target, file)
+            loaded = stage.application(target)
+            loaded.run("SET sql_mode = 'ALLOW_INVALID_DATES'")
+            same_rows(loaded.rows(query), session.rows(query), "the loaded rows")
+            if options:
+                contains(said.stderr, "is written as text")
+            else:
+                types = "SELECT j, JSON_TYPE(j->'$[0]'), JSON_TYPE(j->'$[1]') FROM t"
+                same_rows(loaded.rows(types), session.rows(types), "the types in JSON")
+    cases.finish()

@@ -10,6 +10,7 @@ use std::{
 use anyhow::Context as _;
 use mysql_async::{Conn, Row, Value, prelude::Queryable as _};
 use serde::Serialize;
+use vt_sql::value::{self, Inexact};
 
 use crate::{
     dump::quoted,
@@ -26,8 +27,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// An INSERT ends behind the row that makes it so long.
 const INSERT_BYTES: usize = 1 << 20;
 const ER_PARSE_ERROR: u16 = 1064;
-/// Under these the text is written, and read again.
-const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n";
+const ER_NO_SUCH_TABLE: u16 = 1146;
+/// Under these the text is written, and read again. An import recognises an export by the second line.
+const SESSION: &str = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;\n\
+    SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -130,6 +133,10 @@ fn text(row: &Row, column: usize) -> String {
     }
 }
 
+fn has_code(error: &anyhow::Error, code: u16) -> bool {
+    matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if it.code == code)
+}
+
 async fn within<T>(
     limit: Duration,
     answer: impl Future<Output = mysql_async::Result<T>>,
@@ -146,9 +153,8 @@ impl<W: Write> Export<W> {
 
     /// How many programs the keyspace has, and whether a snapshot may have a part of a commit.
     async fn facts(&mut self) -> anyhow::Result<(usize, bool)> {
-        let is_unknown = |error: &anyhow::Error| matches!(error.downcast_ref(), Some(mysql_async::Error::Server(it)) if it.code == ER_PARSE_ERROR);
         match self.ask("SHOW VITRAIL EXPORT").await {
-            Err(error) if is_unknown(&error) => {
+            Err(error) if has_code(&error, ER_PARSE_ERROR) => {
                 output::note(
                     "this router is too old to check the export: without the right ddl it lacks routines, triggers and events, and from replicas it may have parts of transactions",
                 );
@@ -259,17 +265,41 @@ impl<W: Write> Export<W> {
         ))
     }
 
+    /// Whether the table's rows are divided among shards.
+    async fn is_divided(&mut self, table: &str) -> anyhow::Result<bool> {
+        match self.ask(&format!("SHOW VSCHEMA VINDEXES ON {table}")).await {
+            Err(error) if has_code(&error, ER_NO_SUCH_TABLE) => Ok(false),
+            vindexes => Ok(!vindexes?.is_empty()),
+        }
+    }
+
     async fn table(&mut self, name: &str) -> anyhow::Result<()> {
         let shown = self.show_create("TABLE", name, 1).await?;
         writeln!(self.out, "{};", text(&shown, 1))?;
-        let mut columns = self.ask(&format!("SHOW COLUMNS FROM {name}")).await?;
-        columns.retain(|it| !text(it, 5).contains(" GENERATED"));
+        let mut columns = self.ask(&format!("SHOW FULL COLUMNS FROM {name}")).await?;
+        columns.retain(|it| !text(it, 6).contains(" GENERATED"));
         let names: Vec<String> = columns.iter().map(|it| quoted(&text(it, 0))).collect();
-        let forms: Vec<Form> = columns.iter().map(|it| Form::of(&text(it, 1))).collect();
-        let values = names
+        let mut forms: Vec<Form> = columns
             .iter()
-            .zip(&forms)
-            .map(|(name, form)| form.exact(name));
+            .map(|it| Form::of(&text(it, 1), &text(it, 2)))
+            .collect();
+        // The types in JSON are read with a subquery, for which the router would bring all rows to one server.
+        let json = Form::Exact(value::Form::Json);
+        if forms.contains(&json) && self.is_divided(name).await? {
+            output::note(&format!(
+                "the JSON of the sharded table {name} is written as text: dates, decimals and binary values in it will load as strings and doubles"
+            ));
+            for form in forms.iter_mut().filter(|it| **it == json) {
+                *form = Form::Text;
+            }
+        }
+        self.rows(name, &names, &forms).await?;
+        self.done.tables += 1;
+        Ok(())
+    }
+
+    async fn rows(&mut self, name: &str, names: &[String], forms: &[Form]) -> anyhow::Result<()> {
+        let values = names.iter().zip(forms).map(|(name, form)| form.exact(name));
         // The last value is for a table with generated columns alone.
         let values: Vec<String> = values.chain(["0".to_owned()]).collect();
         let select = format!("SELECT {} FROM {name}", values.join(", "));
@@ -290,56 +320,83 @@ impl<W: Write> Export<W> {
             }
             let Some(row) = row else { break };
             insert.push(b'(');
-            for (value, form) in row.unwrap().iter().zip(&forms) {
-                form.put(value, &mut insert);
+            for ((value, form), column) in row.unwrap().iter().zip(forms).zip(names) {
+                form.put(value, &mut insert).map_err(|why| {
+                    anyhow::anyhow!("column {column} would change, because it has {why}")
+                })?;
                 insert.push(b',');
             }
             insert.pop_if(|last| *last == b',');
             insert.extend(b"),");
             self.done.rows += 1;
         }
-        self.done.tables += 1;
         Ok(())
     }
 }
 
 /// How the values of a column are written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Form {
     Number,
-    /// A server prints six digits of it, and all of a double.
-    Float,
+    /// What a server prints does not tell all values apart: floats, JSON, and character sets that Unicode does not cover.
+    Exact(value::Form),
     Text,
     Bytes,
 }
 
 impl Form {
     /// `kind` as SHOW COLUMNS spells it.
-    fn of(kind: &str) -> Self {
-        match kind.split(['(', ' ']).next().unwrap_or_default() {
-            "float" => Self::Float,
-            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "double"
-            | "year" => Self::Number,
-            "char" | "varchar" | "enum" | "set" | "json" | "date" | "time" | "datetime"
-            | "timestamp" => Self::Text,
+    fn of(kind: &str, collation: &str) -> Self {
+        let kind = kind.split(['(', ' ']).next().unwrap_or_default();
+        let form = value::Form::of_column(kind, collation);
+        if matches!(
+            form,
+            value::Form::Double | value::Form::Json | value::Form::TextFor(_)
+        ) {
+            return Self::Exact(form);
+        }
+        match kind {
+            "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" => {
+                Self::Number
+            }
+            "char" | "varchar" | "enum" | "set" | "date" | "time" | "datetime" | "timestamp" => {
+                Self::Text
+            }
             other if other.ends_with("text") => Self::Text,
             _ => Self::Bytes,
         }
     }
 
-    fn exact(self, name: &str) -> String {
+    fn exact(&self, name: &str) -> String {
         match self {
-            Self::Float => format!("{name} + 0e0"),
+            Self::Exact(form) => form.select(name),
             _ => name.to_owned(),
         }
     }
 
-    fn put(self, value: &Value, out: &mut Vec<u8>) {
-        let Value::Bytes(bytes) = value else {
-            return out.extend(b"NULL");
-        };
+    fn put(&self, value: &Value, out: &mut Vec<u8>) -> Result<(), Inexact> {
+        match (self, value) {
+            (_, Value::Bytes(bytes)) => return self.put_bytes(bytes, out),
+            (Self::Exact(_), _) => return Err(Inexact::TooLong),
+            _ => out.extend(b"NULL"),
+        }
+        Ok(())
+    }
+
+    fn put_bytes(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Inexact> {
         match self {
-            Self::Number | Self::Float => out.extend(bytes),
+            Self::Number => out.extend(bytes),
+            // A quoted text can be read by people, and is half as long as a literal in hexadecimal.
+            Self::Exact(form) => match form.read(Some(bytes))? {
+                value::Value::Text {
+                    charset: "utf8mb4",
+                    bytes,
+                } => Self::Text.put_bytes(bytes, out)?,
+                value::Value::Json(it) if !it.literal().starts_with("JSON_REPLACE") => {
+                    Self::Text.put_bytes(it.text(), out)?
+                }
+                other => out.extend(other.literal().bytes()),
+            },
             Self::Bytes => {
                 let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
                 out.extend(b"X'");
@@ -360,6 +417,7 @@ impl Form {
                 out.push(b'\'');
             }
         }
+        Ok(())
     }
 }
 
