@@ -72,7 +72,9 @@ async fn read_present(
         names.join(", ")
     );
     let found: Vec<String> = conn.rows(&query).await?;
-    Ok(found.into_iter().collect())
+    // With lower_case_table_names, the server answers in lower case.
+    let is_found = |name: &&String| found.iter().any(|it| it.eq_ignore_ascii_case(name));
+    Ok(wanted.iter().filter(is_found).cloned().collect())
 }
 
 async fn read_changes(

@@ -53,6 +53,8 @@ def large_rows_and_maintenance_do_not_stop_a_move(stage: Stage) -> None:
 @scenario(157, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
 def names_with_capitals_move_between_servers_that_ignore_case(stage: Stage) -> None:
     name = stage.keyspace(prefix="Shop")
+    # The agent gets to this schema only if it recognises the first.
+    stock(stage)
     session, consumer = stage.application(name), Consumer(stage, f"{name}@keyspace", "*")
     session.run("CREATE TABLE Item (id INT PRIMARY KEY, n INT)", "INSERT INTO Item VALUES (1, 0)")
     move = stage.move(name, SECOND, COPY)
