@@ -88,8 +88,6 @@ pub struct Session {
     replans: u8,
     /// The open transaction had used shards that are being moved before this command.
     used_moving_shards: bool,
-    /// The running command has failed several times, and a move has closed shards that it may use.
-    found_shards_closed: bool,
     /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
@@ -128,7 +126,6 @@ impl Session {
             transaction_since: None,
             replans: 0,
             used_moving_shards: false,
-            found_shards_closed: false,
             unsent: None,
             switched: Vec::new(),
             left_behind: Vec::new(),
@@ -299,19 +296,10 @@ impl Session {
 
     /// Adapts the session to new routing and to moves. False: the command has been refused.
     async fn follow_news(&mut self, command: &Command<'_>, sequence: u8) -> Result<bool, End> {
-        if self.worker.topology.has_holds()
-            && self.needs_all_shards(command)
-            && let Err(error) = self.wait_for_open_shards(command).await
-        {
-            return self.reply_error(&error, sequence).await.map(|()| false);
-        }
         if !self.follow_routing(command, sequence).await? {
             return Ok(false);
         }
         self.leave_old_set(command);
-        if self.replans >= REPLANS_MAX {
-            self.found_shards_closed = self.are_shards_closed(command).await;
-        }
         Ok(true)
     }
 

@@ -2,7 +2,6 @@
 
 import re
 import threading
-import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 from ..cluster import MAIN, SECOND, frozen
@@ -163,17 +162,15 @@ def a_router_that_misses_the_switch_cannot_write_to_the_old_copy(stage: Stage) -
     old, router = stage.admin(), cluster.replicas(SECOND)[0]
     late = stage.application(shop.name, router)
     move.do("switch")
+    # A reader keeps the old copy from being parked.
+    old.run("BEGIN", f"SELECT * FROM {shop.name}.item")
     with frozen([cluster.pid(f"agent-{router}")]), fails(router, "has not confirmed"):
         move.do("complete")
     blocker = stage.application(shop.name)
     blocker.run("BEGIN", shop.change(100, n=3))
 
-    with fails("1146"):
-        old.run(f"DELETE FROM {shop.name}.item")
-    # An older agent leaves the tables their names.
-    rename = f"RENAME TABLE {shop.name}._vitrail_parked_{zlib.crc32(b'item'):08x} TO {shop.name}.item"
-    old.run(f"ALTER SCHEMA {shop.name} READ ONLY = 0", rename, f"ALTER SCHEMA {shop.name} READ ONLY = 1")
-    old.run("TRUNCATE performance_schema.events_statements_summary_by_digest")
+    # They fill the server's table of digests.
+    old.run(*(f"SELECT 1 AS c{it}" for it in range(600)))
 
     def writes_to_old_copy() -> bool:
         with fails("3989"), cluster.admin() as brief:
@@ -181,6 +178,7 @@ def a_router_that_misses_the_switch_cannot_write_to_the_old_copy(stage: Stage) -
         return True
 
     writes_to_old_copy()
+    old.run("COMMIT")
     move.do("back", "--no-wait")
     until("the old copy stays closed", lambda: writes_to_old_copy() and "has just tried to write" in (move.show()["waits_for"] or ""))
     move.wait_for_words("switch_failure", "in use by connection")

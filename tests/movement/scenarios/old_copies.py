@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -57,6 +56,8 @@ def the_old_copy_cannot_be_read(stage: Stage) -> None:
         move = stage.move(name, SECOND, COPY)
         move.wait("ready")
         move.do("switch")
+        old = stage.admin()
+        until("the old copy is parked", lambda: old.value(f"SHOW TABLES FROM {name}") != "item")
         with cases.case("dynamic SQL"), fails("1146"):
             session.run(f"CALL run('SELECT n FROM {name}.item')")
         with cases.case("a router that is cut off"), fails("1146"):
@@ -185,7 +186,7 @@ def a_prepared_text_does_not_read_the_copy_at_an_old_snapshot(stage: Stage) -> N
 
 
 @scenario(154)
-def a_failed_switch_gives_the_tables_their_names_back(stage: Stage) -> None:
+def statements_outlast_a_switch_that_cannot_unpark_the_copy(stage: Stage) -> None:
     name = stock(stage)
     move = stage.move(name, SECOND, COPY)
     move.wait("ready")
@@ -195,16 +196,16 @@ def a_failed_switch_gives_the_tables_their_names_back(stage: Stage) -> None:
     lister = stage.application(name)
     lister.run("BEGIN")
     # It keeps the other primary from renaming its copy, after this one has closed.
+    options = f"SELECT options FROM information_schema.schemata_extensions WHERE schema_name = '{name}'"
+    until("the old copy is parked", lambda: blocker.value(f"SHOW TABLES FROM {name}") != "item" and blocker.value(options))
     blocker.run(f"ALTER SCHEMA {name} READ ONLY = 0")
     parked = blocker.value(f"SHOW TABLES FROM {name}")
     blocker.run("BEGIN", f"SELECT * FROM {name}.{parked}")
     move.do("switch", "--no-wait")
-    until("the tables are closed", lambda: old.value(f"SHOW TABLES FROM {name}") == parked)
-    with ThreadPoolExecutor() as pool:
-        listed = pool.submit(lister.column, "SHOW TABLES")
-        session.run("UPDATE item SET n = 6")
-        equal(listed.result(), ["item"], "the tables in an open transaction")
+    until("the tables are closed", lambda: old.value(options))
+    equal(lister.column("SHOW TABLES"), ["item"], "the tables in an open transaction")
     lister.run("COMMIT")
+    session.run("UPDATE item SET n = 6")
     move.wait_for_words("switch_failure", "not applied in time")
     blocker.run("COMMIT")
     move.wait("switched")
@@ -229,8 +230,7 @@ def many_tables_switch_there_and_back(stage: Stage) -> None:
 def a_restore_to_the_middle_of_a_switch_is_refused(stage: Stage) -> None:
     cluster, name, old = stage.cluster, stock(stage), stage.admin()
     back_up(cluster, MAIN)
-    move = stage.move(name, SECOND, COPY)
-    move.wait("ready")
+    move = move_item(stage, name, stock(stage, SECOND, "other"))
     with cluster.admin(cluster.primary(SECOND)) as blocker:
         blocker.run(f"LOCK TABLES `{move.control}`.move READ")
         move.do("switch", "--no-wait")

@@ -1,7 +1,7 @@
 //! Recognises statements that met a keyspace's switch between its old and its new shards.
 //!
 //! The switch renames the tables that were in use, so a statement that was planned for them fails with error 1146, or
-//! with 1049 once their schema has been dropped, and has not run. The switch of a move also makes the old copy read-only, which gives error 3989.
+//! with 1049 once their schema has been dropped, and has not run. The switch of a move makes the old copy read-only, which gives error 3989.
 
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_wire::error_code::{BAD_DATABASE, ErrorCode};
@@ -38,7 +38,7 @@ pub fn replan_for(
     let now = worker.topology.load();
     let mut moving = now.keyspaces.iter().filter(|it| match code {
         SCHEMA_READ_ONLY => it.moving().is_some(),
-        _ => it.has_two_layouts() || it.moving().is_some() || has_switched(&account.snapshot, it),
+        _ => it.has_two_layouts() || has_switched(&account.snapshot, it),
     });
     let keyspace =
         moving.find(|it| it.name.as_str() == state.database_name() || mentions(message, it))?;

@@ -1,27 +1,19 @@
 //! What a move of shards means for a session's transaction, its connection and its reads on replicas.
 
-use std::time::Duration;
-
-use tokio::time::{Instant, timeout};
-use vt_planner::sharding::{NEUTRAL_SCHEMA, Part};
 use vt_proto::ids::{KeyspaceName, ReplicaSetName};
-use vt_proto::moves::{Handover, PARKED_PREFIX};
-use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
-use vt_sql::{Kind, Show, classify, value::string};
+use vt_proto::moves::Handover;
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::Kind;
 use vt_wire::command::Command;
 
 use super::Session;
-use crate::backend::own_account::OwnAccount;
 use crate::backend::route::find_replica_set;
 use crate::backend::settle;
 use crate::catalog::is_sharded;
-use crate::error::{RouterError, WorkflowError};
 use crate::state::Written;
 
 /// With the pause before each, about as long as a statement waits for a primary.
 const REPLANS_IN_MOVE_MAX: u8 = 50;
-const CLOSED_TIME_MAX: Duration = Duration::from_secs(10);
-const CLOSED_POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct LeftBehind {
     keyspace: KeyspaceName,
@@ -31,27 +23,6 @@ pub(super) struct LeftBehind {
 }
 
 impl Session {
-    /// Whether the command must wait while any shard of its keyspace switches. It would get the names of closed tables,
-    /// or could not be planned again.
-    pub(super) fn needs_all_shards(&self, command: &Command<'_>) -> bool {
-        let Command::Query(sql) = command else {
-            return matches!(command, Command::FieldList(_));
-        };
-        let statement = classify(sql, &self.state.lex);
-        let mut schemas = statement.schemas.iter().map(|it| it.name_of(sql));
-        schemas.any(|it| it.eq_ignore_ascii_case(b"information_schema"))
-            || matches!(
-                statement.kind,
-                Kind::Show(
-                    Show::Tables | Show::TableLike | Show::Columns | Show::Index | Show::Create
-                )
-            )
-            || matches!(
-                statement.kind,
-                Kind::Explain { .. } | Kind::LoadData { .. } | Kind::Maintenance
-            )
-    }
-
     /// Whether the command may use the keyspace without naming it, by a statement that its server has prepared.
     pub(super) fn may_reach(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
         let Command::Query(sql) = command else {
@@ -67,98 +38,11 @@ impl Session {
 
     /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
     pub(super) fn awaits_reopening(&self) -> bool {
-        self.replans < REPLANS_IN_MOVE_MAX && self.found_shards_closed
-    }
-
-    /// A closed table gives the same error as one that does not exist, so only its server can tell them apart.
-    pub(super) async fn are_shards_closed(&self, command: &Command<'_>) -> bool {
-        let Some(snapshot) = self.state.account.as_ref().map(|it| &it.snapshot) else {
-            return false;
-        };
-        self.closed_keyspace(snapshot, command).await.is_some()
-            || !self.worker.topology.is_current(snapshot) && self.worker.topology.has_holds()
-    }
-
-    /// Holds a command that needs all shards also in a transaction, and after a failed switch until they are open again.
-    pub(super) async fn wait_for_open_shards(
-        &self,
-        command: &Command<'_>,
-    ) -> Result<(), RouterError> {
-        let began = Instant::now();
-        while let Some(keyspace) = self
-            .closed_keyspace(&self.worker.topology.load(), command)
-            .await
-        {
-            if began.elapsed() >= CLOSED_TIME_MAX {
-                let waited_ms = CLOSED_TIME_MAX.as_millis() as u64;
-                return Err(WorkflowError::SwitchTooLong {
-                    keyspace,
-                    waited_ms,
-                }
-                .into());
-            }
-            if timeout(CLOSED_POLL, self.state.process.interrupted())
-                .await
-                .is_ok()
-            {
-                return Err(RouterError::Interrupted);
-            }
-        }
-        Ok(())
-    }
-
-    async fn closed_keyspace(
-        &self,
-        snapshot: &RoutingSnapshot,
-        command: &Command<'_>,
-    ) -> Option<String> {
-        let account = OwnAccount {
-            worker: &self.worker,
-            process: &self.state.process,
-        };
-        for keyspace in &snapshot.keyspaces {
-            let Some(workflow) = keyspace
-                .moving()
-                .filter(|_| self.concerns(command, keyspace))
-            else {
-                continue;
-            };
-            let schemas = &workflow.moving_schemas;
-            let Some(shard) = keyspace
-                .shards
-                .iter()
-                .find(|it| schemas.contains(&it.schema))
-            else {
-                continue;
-            };
-            // The switch waits for a transaction that uses the shards already.
-            if keyspace.is_handing_over()
-                && !(self.state.is_in_transaction() && self.state.uses_moving_shards.get())
-            {
-                return Some(keyspace.name.to_string());
-            }
-            // Reads on replicas must not wait for a primary.
-            if snapshot
-                .replica_set(&shard.replica_set)
-                .is_none_or(|it| it.state == ServingState::Moving)
-            {
-                continue;
-            }
-            let list = Vec::from_iter(schemas.iter().map(|it| string("utf8mb4", it.as_bytes())))
-                .join(", ");
-            let sql = format!(
-                "SELECT 1 FROM information_schema.tables WHERE table_schema IN ({list}) AND INSTR(table_name, '{PARKED_PREFIX}') = 1 \
-                 UNION SELECT 1 FROM information_schema.schemata_extensions WHERE schema_name IN ({list}) AND options LIKE '%READ ONLY=1%'"
-            );
-            let set = self.worker.catalog.number(&shard.replica_set);
-            let found = account
-                .rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
-                .await;
-            if found.is_ok_and(|it| !it.is_empty()) {
-                return Some(keyspace.name.to_string());
-            }
-        }
-        None
+        let snapshot = self.worker.topology.load();
+        self.replans < REPLANS_IN_MOVE_MAX
+            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
+            // There a missing table causes attempts too, and its error must not be that late.
+            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
     }
 
     /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if

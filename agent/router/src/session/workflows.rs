@@ -164,9 +164,7 @@ impl Session {
         let outcome = loop {
             let snapshot = self.worker.topology.load();
             let Some(held) = snapshot.keyspaces.iter().find(|it| {
-                (it.is_held()
-                    || self.replans > 0 && it.is_in_doubt()
-                    || it.is_handing_over() && (self.replans > 0 || self.needs_all_shards(command)))
+                (it.is_held() || self.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
                     && self.concerns(command, it)
             }) else {
                 break Ok(());

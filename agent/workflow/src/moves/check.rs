@@ -83,7 +83,7 @@ async fn check_objects(session: &mut Session, job: &Job, checked: &mut Checked) 
     );
     let count = session.number(&sql).await?;
     if let seconds @ 1.. = count * RENAME_MS / 1_000 {
-        checked.warnings.push(format!("the switch renames {count} tables, so statements for them will wait about {seconds} s, and fail after the routers' hold_time_ms; moving fewer shards at a time shortens that"));
+        checked.warnings.push(format!("`vtctl workflow back` renames {count} tables, so statements for them will wait about {seconds} s, and fail after the routers' hold_time_ms; moving fewer shards at a time shortens that"));
     }
     Ok(())
 }

@@ -41,23 +41,22 @@ pub async fn give(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
             .await?;
         sessions.push(session);
     }
-    let mut tables = parking::table_names(&mut control, &job, None).await?;
+    let mut rename_ms = parking::rename_ms(&mut control.session, &job).await?;
     loop {
         mover.report.diff = job.workflow.diff;
         if job.is_switching() {
             let began = Instant::now();
-            mover.report.remaining_ms =
-                Some(tables.iter().flatten().count() as u64 * parking::RENAME_MS);
+            mover.report.remaining_ms = Some(rename_ms);
             mover.publish();
             control.note_switch(&job).await?;
-            match close(&mut control.session, &mut sessions, &job, &tables).await? {
+            match close(&mut control.session, &mut sessions, &job).await? {
                 Some(failure) => mover.report.switch_failure = failure,
                 None => mover.report.closed_at = control.session.executed().await?.to_string(),
             }
             mover.report.locked_ms = began.elapsed().as_millis() as u64;
         } else {
-            tables = parking::table_names(&mut control, &job, None).await?;
-            parking::set_closed(&mut sessions, &job, &tables, false).await?;
+            parking::set_closed(&mut sessions, &job, false).await?;
+            rename_ms = parking::rename_ms(&mut control.session, &job).await?;
         }
         let may_go_on = Box::pin(verify(mover, &job, &mut control)).await?;
         if job.is_cleaning() && may_go_on {
@@ -82,7 +81,6 @@ async fn close(
     helper: &mut Session,
     sessions: &mut [Session],
     job: &Job,
-    tables: &[Vec<String>],
 ) -> Result<Option<String>> {
     let query = format!(
         "SELECT DISTINCT processlist_id, processlist_user, processlist_time FROM performance_schema.metadata_locks \
@@ -106,7 +104,7 @@ async fn close(
         }
         sleep(DRAIN_POLL).await;
     }
-    match parking::set_closed(sessions, job, tables, true).await {
+    match parking::set_closed(sessions, job, true).await {
         Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
             Ok(Some(blocked_by(&helper.texts(&query).await?)))
         }

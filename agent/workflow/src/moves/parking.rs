@@ -1,78 +1,22 @@
-//! Closes the giver's copy for a switch, and opens it again. Closed tables have other names, so that no statement, view
-//! or stored program reads or writes them, whatever its router knows.
+//! Closes and opens the copies of a move. A copy that is not in use is parked: its tables have other names, so that no
+//! statement, view or stored program reads them, whatever its router knows.
+
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::time::timeout;
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::moves::{PARKED_PREFIX, parked_name};
 use vt_proto::workflow::Mark;
 
-use super::{control::Control, job::Job};
-use crate::error::{Error, Result};
+use super::{job::Job, mover::Mover, schemas::QUIET_SECONDS};
+use crate::error::Result;
 use crate::plan::table::list;
 use crate::run::session::Session;
 
 /// What renaming one table takes on an idle machine.
 pub const RENAME_MS: u64 = 7;
 const NAME_LENGTH_MAX: usize = 64;
-/// No name contains it.
-const SEPARATOR: &str = "\0";
-
-fn key(schema: &str) -> String {
-    format!("tables {schema}")
-}
-
-/// The own names of the tables that are `present`. A parked name cannot be turned back, so it is looked for in `known`.
-fn own_names(present: &[String], known: &[String]) -> Option<Vec<String>> {
-    let parked = Vec::from_iter(known.iter().map(|it| (parked_name(it.as_bytes()), it)));
-    let own = |name: &String| match name.starts_with(PARKED_PREFIX) {
-        true => parked
-            .iter()
-            .find(|it| it.0 == *name)
-            .map(|it| it.1.clone()),
-        false => Some(name.clone()),
-    };
-    let mut names: Vec<String> = present.iter().map(own).collect::<Option<_>>()?;
-    names.sort();
-    Some(names)
-}
-
-/// The own names of the moving tables in each schema here. They are stored, so that any later primary can restore them.
-///
-/// An older agent parks tables without storing their names. The other replica set, `source`, has them then.
-pub async fn table_names(
-    control: &mut Control,
-    job: &Job,
-    mut source: Option<&mut Session>,
-) -> Result<Vec<Vec<String>>> {
-    if let Some(tables) = job.tables() {
-        return Ok(vec![tables.to_vec()]);
-    }
-    let mut all = Vec::new();
-    for schema in &job.schemas {
-        let stored = control.get(&key(schema)).unwrap_or_default().to_owned();
-        let mut known = Vec::from_iter(stored.split(SEPARATOR).map(str::to_owned));
-        if let Some(source) = &mut source {
-            known.extend(
-                source
-                    .all_tables(schema)
-                    .await?
-                    .into_iter()
-                    .map(|it| it.name),
-            );
-        }
-        let present = control.session.all_tables(schema).await?;
-        let names = own_names(
-            &Vec::from_iter(present.into_iter().map(|it| it.name)),
-            &known,
-        );
-        let names = names.ok_or_else(|| Error::Temporary(format!("{schema} has a table {PARKED_PREFIX}* whose own name is unknown; if that lasts, rename it on the primary")))?;
-        if names.join(SEPARATOR) != stored && !job.is_cleaning() {
-            control.set(&key(schema), &names.join(SEPARATOR)).await?;
-        }
-        all.push(names);
-    }
-    Ok(all)
-}
 
 /// Why the tables could not be parked. MySQL also renames the constraints whose names look generated.
 pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
@@ -92,7 +36,7 @@ pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<Strin
             name.to_lowercase()
                 .starts_with(&format!("{}_{it}_", table.to_lowercase()))
         }) {
-            problems.push(format!("constraint {name} would get too long a name when the switch renames {table}: give it a name that does not begin with the table's"));
+            problems.push(format!("constraint {name} would get too long a name when the move renames {table}: give it a name that does not begin with the table's"));
         }
     }
     let sql = format!(
@@ -114,55 +58,93 @@ pub fn switch_mark(job: &Job) -> String {
         .comment(job.workflow.id)
 }
 
-/// Closes or opens all schemas, several at once. `tables` is the result of [`table_names`].
-pub async fn set_closed(
-    sessions: &mut [Session],
-    job: &Job,
-    tables: &[Vec<String>],
-    is_closed: bool,
-) -> Result<()> {
-    let count = sessions.len();
+/// Closes or opens the giver's copy. Shards only become read-only, because renames would lengthen the pause.
+pub async fn set_closed(sessions: &mut [Session], job: &Job, is_closed: bool) -> Result<()> {
+    let (id, count) = (job.workflow.id, sessions.len());
+    if let Some(tables) = job.tables() {
+        let mark = match is_closed {
+            true => switch_mark(job),
+            false => Mark::Internal.comment(id),
+        };
+        return sessions[0]
+            .rename_tables(&mark, (&job.schemas[0], tables), is_closed)
+            .await;
+    }
+    let schemas = &match is_closed {
+        true => job.schemas.clone(),
+        false => sessions[0].read_only_among(&job.schemas).await?,
+    };
     let parts = sessions
         .iter_mut()
         .enumerate()
         .map(|(number, session)| async move {
-            for (schema, names) in job.schemas.iter().zip(tables).skip(number).step_by(count) {
-                set_schema(session, job, (schema, names), is_closed).await?;
+            for schema in schemas.iter().skip(number).step_by(count) {
+                session.set_read_only(id, schema, is_closed).await?;
             }
             Ok(())
         });
     join_all(parts).await.into_iter().collect()
 }
 
-async fn set_schema(
-    session: &mut Session,
-    job: &Job,
-    (schema, names): (&str, &[String]),
-    is_closed: bool,
-) -> Result<()> {
-    let id = job.workflow.id;
-    let is_read_only = !session
-        .read_only_among(&[schema.to_owned()])
-        .await?
-        .is_empty();
-    if !is_closed {
-        if is_read_only {
-            session.set_read_only(id, schema, false).await?;
+/// An estimate of the time that a switch needs for renaming tables.
+pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
+    let mut count = 0;
+    for schema in job.schemas.iter().filter(|_| job.parks()) {
+        count += session.moving_tables(job, schema).await?.len() as u64;
+    }
+    Ok(count * RENAME_MS)
+}
+
+/// Waits for the next order, and meanwhile parks the shards that a switch has left behind.
+///
+/// They must be writable for that moment, so routers first get the time to show that they have missed the switch.
+pub async fn rest(mover: &mut Mover<'_>, job: &Job, session: &mut Session) -> Result<()> {
+    let mut is_parked = job.round() == 0 || job.tables().is_some() || job.workflow.error.is_some();
+    while timeout(
+        Duration::from_secs(QUIET_SECONDS.into()),
+        mover.wait_for_order(),
+    )
+    .await
+    .is_err()
+    {
+        is_parked = is_parked || park_old_copy(session, job).await?;
+    }
+    Ok(())
+}
+
+/// False while somebody reads it, as the verification of the switch does.
+async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
+    let (id, schemas) = (job.workflow.id, list(&job.schemas));
+    let readers = format!(
+        "SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE object_schema IN ({schemas})"
+    );
+    for schema in &job.schemas {
+        let names = session
+            .all_tables(schema)
+            .await?
+            .into_iter()
+            .map(|it| it.name);
+        // A router that missed its counters would create new ones.
+        let open = Vec::from_iter(
+            names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE),
+        );
+        if open.is_empty() {
+            continue;
         }
-        return session.name_tables(id, (schema, names), false).await;
+        if session.number(&readers).await? > 0 {
+            return Ok(false);
+        }
+        let renamed = session.name_tables(id, (schema, &open), true).await;
+        if session
+            .read_only_among(std::slice::from_ref(schema))
+            .await?
+            .is_empty()
+        {
+            session.set_read_only(id, schema, true).await?;
+        }
+        renamed?;
     }
-    if is_read_only && job.tables().is_none() {
-        return Ok(());
-    }
-    // A router that missed its counters would create new ones.
-    let names = Vec::from_iter(names.iter().filter(|it| *it != COUNTER_TABLE).cloned());
-    session
-        .rename_tables(&switch_mark(job), (schema, &names), true)
-        .await?;
-    match job.tables() {
-        Some(_) => Ok(()),
-        None => session.set_read_only(id, schema, true).await,
-    }
+    Ok(true)
 }
 
 /// Whether the giver has closed its copy.
@@ -172,17 +154,4 @@ pub async fn is_closed(source: &mut Session, job: &Job) -> Result<bool> {
         Some(_) => source.moving_tables(job, &schemas[0]).await?.is_empty(),
         None => source.read_only_among(schemas).await?.len() == schemas.len(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_parked_table_is_found_only_by_a_known_name() {
-        let present = [parked_name(b"order"), "item".to_owned()];
-        let known = ["dropped", "order"].map(str::to_owned);
-        assert_eq!(own_names(&present, &known).unwrap(), ["item", "order"]);
-        assert_eq!(own_names(&present, &present), None);
-    }
 }

@@ -15,7 +15,7 @@ use crate::run::session::Session;
 /// MySQL's ER_SCHEMA_READ_ONLY.
 const SCHEMA_READ_ONLY: u16 = 3989;
 /// A router that has missed the switch shows itself within so long, if its applications write.
-const QUIET_SECONDS: u32 = 3;
+pub(super) const QUIET_SECONDS: u32 = 3;
 
 impl Session {
     /// Also the router's own table of counters.
@@ -213,8 +213,7 @@ impl Session {
         }
     }
 
-    /// Counts the statements that have just failed on tables that only READ ONLY protects: the routers' counters, and all
-    /// tables of a copy that an older agent has closed.
+    /// Counts the statements that have just failed on tables that only READ ONLY protects.
     async fn recent_refusals(&mut self, schema: &str) -> Result<u64> {
         let tables = self.all_tables(schema).await?;
         let mut open = tables
@@ -223,6 +222,14 @@ impl Session {
             .peekable();
         if open.peek().is_none() {
             return Ok(0);
+        }
+        let digests = "performance_schema.events_statements_summary_by_digest";
+        let overflow =
+            format!("SELECT COUNT(*) FROM {digests} WHERE digest IS NULL AND sum_errors > 0");
+        if self.number(&overflow).await? > 0 {
+            // A full table does not say which statements have failed.
+            self.run(&format!("TRUNCATE TABLE {digests}")).await?;
+            tokio::time::sleep(std::time::Duration::from_secs(QUIET_SECONDS.into())).await;
         }
         let names = |name: &str| {
             format!(
@@ -234,7 +241,7 @@ impl Session {
         let sql = format!(
             "SELECT (SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
              AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)) \
-             + (SELECT COUNT(*) FROM performance_schema.events_statements_summary_by_digest WHERE sum_errors > 0 \
+             + (SELECT COUNT(*) FROM {digests} WHERE sum_errors > 0 \
              AND last_seen > NOW(6) - INTERVAL {QUIET_SECONDS} SECOND AND (schema_name = {} OR {}) AND ({}))",
             literal(schema),
             names(schema),

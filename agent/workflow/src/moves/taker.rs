@@ -60,8 +60,7 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
     let is_at_rest = job.round() > 0 && !has_begun && !job.workflow.switch_wanted;
     if !job.is_cleaning() && (is_at_rest || job.workflow.error.is_some()) {
         mover.begin(Step::Preparing);
-        mover.wait_for_order().await;
-        return Ok(());
+        return parking::rest(mover, &job, &mut control.session).await;
     }
     match job.inherited() {
         Some(gtids)
@@ -81,7 +80,10 @@ pub async fn take(mover: &mut Mover<'_>, mut job: Job) -> Result<()> {
         control
             .set(&position_name(&job), &follower.replay.position())
             .await?;
-        tables = parking::table_names(&mut control, &job, Some(&mut follower.source)).await?;
+        for schema in job.peer_schemas.iter().filter(|_| job.tables().is_none()) {
+            let found = follower.source.all_tables(schema).await?;
+            tables.push(found.into_iter().map(|it| it.name).collect());
+        }
     } else if job.is_fresh_clone() && control.get(TRIMMED).is_none() {
         follower.inheritance = Some(Session::with_settings(mover.server, SETTINGS).await?);
     }

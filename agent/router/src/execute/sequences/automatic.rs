@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use vt_planner::sharding::{Catalog, NEUTRAL_SCHEMA, Part, Sequence, Shard};
-use vt_proto::moves::parked_name;
 use vt_sql::{splice::qualified, value::hex};
 use vt_wire::scanner::Summary;
 
@@ -99,11 +98,9 @@ impl CounterRow<'_> {
         let mut next = 1;
         for (set, schemas) in schemas {
             let sql = format!(
-                "SELECT auto_increment FROM information_schema.tables WHERE table_schema IN ({}) AND table_name IN ({}, '{}')",
+                "SELECT auto_increment FROM information_schema.tables WHERE table_schema IN ({}) AND table_name = {}",
                 schemas.join(", "),
-                self.name(),
-                // A move may have closed some of the shards.
-                parked_name(&self.sequence.table)
+                self.name()
             );
             let rows = self
                 .account
