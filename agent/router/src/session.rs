@@ -3,6 +3,7 @@
 //! A session holds the client's state, dispatches its commands and writes the router's own responses. `execute` plans
 //! and runs statements, `transaction` handles transactions, and `stream` serves the binary log.
 
+mod altered;
 mod handshake;
 mod incoming;
 mod information_schema;
@@ -92,6 +93,7 @@ pub struct Session {
     unsent: Option<Vec<u8>>,
     /// The keyspaces that have switched between layouts during the open transaction.
     switched: Vec<String>,
+    altered: Vec<altered::Altered>,
     /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
     left_behind: Vec<moves::LeftBehind>,
     /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
@@ -128,6 +130,7 @@ impl Session {
             used_moving_shards: false,
             unsent: None,
             switched: Vec::new(),
+            altered: Vec::new(),
             left_behind: Vec::new(),
             before_switch: None,
             recorded: None,

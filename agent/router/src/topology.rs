@@ -2,6 +2,8 @@
 //!
 //! It never contacts a coordinator: the code that receives a snapshot publishes it here.
 
+mod alters;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,6 +35,7 @@ struct Shared {
     highest: Mutex<BTreeMap<ReplicaSetName, Epoch>>,
     /// When tables last moved from or to each keyspace. Snapshots say so only until the move is complete.
     table_switches: Mutex<BTreeMap<KeyspaceName, RoutingVersion>>,
+    alters: alters::Alters,
 }
 
 impl Default for Topology {
@@ -52,6 +55,7 @@ impl Topology {
                 taken: watch::Sender::new(0),
                 highest: Mutex::new(BTreeMap::new()),
                 table_switches: Mutex::default(),
+                alters: alters::Alters::default(),
             }),
         };
         topology.publish(first);
@@ -102,6 +106,7 @@ impl Topology {
         }
         keep_atomic_commits(&mut snapshot, &current);
         self.note_table_switches(&current, &snapshot);
+        self.shared.alters.note(&current, &snapshot);
         let has_rules = snapshot
             .keyspaces
             .iter()
@@ -142,6 +147,11 @@ impl Topology {
             .unwrap_or_else(PoisonError::into_inner);
         let newer = known.iter().filter(|it| *it.1 > before.version);
         newer.map(|it| it.0.to_string()).collect()
+    }
+
+    #[must_use]
+    pub fn alters(&self) -> &alters::Alters {
+        &self.shared.alters
     }
 
     #[must_use]

@@ -184,9 +184,10 @@ impl Workflows {
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
             let mut checked = match ask(&self.streams, &primary, String::new(), what).await {
                 Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
-                    method: Method::Blocking.into(),
+                    // So that the start of a workflow is tried, and refused. Otherwise MySQL would block writes.
+                    method: Method::Online.into(),
                     problems: vec![format!(
-                        "the agent of {primary} is too old to copy a table with the session's settings; upgrade it"
+                        "the agent of {primary} is too old to copy a table with the session's settings; upgrade it, or choose the strategy direct"
                     )],
                     ..Checked::default()
                 },

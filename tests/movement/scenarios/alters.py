@@ -153,25 +153,30 @@ def a_new_unique_key_is_checked_over_all_shards(stage: Stage) -> None:
 @scenario(135)
 def no_snapshot_reads_a_copy_that_lacked_changes(stage: Stage) -> None:
     name = stage.keyspace()
-    own, others = stage.application(name), [stage.application(it) for it in (f"{name}@replica", stage.keyspace())]
-    own.run("CREATE TABLE t (id INT PRIMARY KEY, n INT)", "INSERT INTO t VALUES (1, 0)")
+    own, other = stage.application(name), stage.keyspace()
+    readers = [own, stage.application(f"{name}@replica"), stage.application(other)]
+    bystander, stranger = stage.application(name), stage.application(other)
+    own.run("CREATE TABLE t (id INT PRIMARY KEY, n INT)", "INSERT INTO t VALUES (1, 0)", "CREATE TABLE u (id INT PRIMARY KEY)")
     workflow = stage.alter(name, "t", "MODIFY n BIGINT")
     workflow.wait("ready")
-    for number, command in enumerate(("switch", "back"), start=1):
+    for number, (command, source) in enumerate((("switch", "t"), ("back", "t"), ("switch", "v")), start=1):
+        if source == "v":
+            own.run("CREATE VIEW v AS SELECT n FROM t")
         with frozen(stage.cluster.victims("engine")):
             own.run(f"UPDATE t SET n = {number}")
-            for session in (own, *others):
+            for session in (*readers, bystander, stranger):
                 session.run("START TRANSACTION WITH CONSISTENT SNAPSHOT")
-        workflow.do(command, "--no-wait")
-        workflow.wait_for_words("switch_failure", "before the copy was complete", unless="switched" if number == 1 else "ready")
-        equal(own.value("SELECT n FROM t"), number, "the session's own commit")
-        own.run("COMMIT")
-        until("it has switched", lambda number=number: workflow.show()["switched"] == (number == 1))
+        workflow.do(command)
         # Once this is answered, the router knows of the switch.
-        equal(own.value("SELECT n FROM t"), number, "the row after the switch")
-        for session in others:
+        equal(stage.application(name).value("SELECT n FROM t"), number, "the row after the switch")
+        readers[2].run(f"USE {name}" if command == "back" else "DO 0")
+        for session in readers:
             with fails("1213"):
-                session.run(f"SELECT n FROM {name}.t")
+                session.run(f"SELECT n FROM {name}.{source}")
+        readers[2].run(f"USE {other}")
+        stranger.run(f"SELECT '{name}' AS t, 1 AS {name}_id", "COMMIT")
+        if source == "t":
+            bystander.run("SELECT * FROM u", "COMMIT")
 
 
 @scenario(136)
@@ -189,6 +194,7 @@ def what_replicas_would_compute_differently_is_refused(stage: Stage) -> None:
         ("CREATE TABLE u (n INT); BEGIN; INSERT INTO u VALUES (1); ALTER TABLE u ADD id SERIAL",),
         (f"CREATE PROCEDURE p() {add}",),
         ("SET div_precision_increment = 9", "ALTER TABLE t ADD x DOUBLE AS (n / 3) STORED"),
+        ("ALTER TABLE keyed ADD g CHAR(30) AS (n / 3) STORED", "SET div_precision_increment = 9; ALTER TABLE keyed MODIFY n BIGINT"),
         ("SET insert_id = 9", "ALTER TABLE keyed ADD id SERIAL, ALGORITHM=COPY"),
     ):
         with cases.case(str(statements)), connect(stage, name, client_flag=CLIENT.MULTI_STATEMENTS) as other, fails(DIVERGES):

@@ -41,6 +41,24 @@ fn key_hash(facts: &TableFacts, key: &[KeyPart]) -> Option<String> {
 }
 
 impl Inspector<'_> {
+    /// Whether a view, trigger or routine of the keyspace may use the table.
+    pub async fn has_stored_users(&self, table: &str) -> Result<bool, Failure> {
+        let shard = &self.keyspace().shards[0];
+        let [schema, table] = [shard.schema.as_str(), table]
+            .map(|it| vt_sql::value::string("utf8mb4", it.as_bytes()));
+        let has_name = |body: &str| {
+            format!("IFNULL(LOCATE(LOWER({table}), LOWER(CONVERT({body} USING utf8mb4))), 1)")
+        };
+        let sql = format!(
+            "SELECT 1 FROM information_schema.view_table_usage WHERE table_schema = {schema} AND table_name = {table} \
+             UNION SELECT 1 FROM information_schema.triggers WHERE trigger_schema = {schema} AND {} \
+             UNION SELECT 1 FROM information_schema.routines WHERE routine_schema = {schema} AND {}",
+            has_name("action_statement"),
+            has_name("routine_definition")
+        );
+        Ok(!self.rows_at(shard, sql).await?.is_empty())
+    }
+
     /// Whether the table in some shard meets the conditions.
     pub async fn would_diverge(&self, divergence: &Divergence) -> Result<bool, Failure> {
         'shards: for shard in self.keyspace().shards {

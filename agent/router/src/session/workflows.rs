@@ -50,6 +50,7 @@ impl Session {
         topology.has_holds()
             || self.replans > 0
             || !self.switched.is_empty()
+            || !self.altered.is_empty()
             || account.is_some_and(|it| !topology.is_current(&it.snapshot))
     }
 
@@ -61,6 +62,7 @@ impl Session {
     ) -> Result<bool, End> {
         if !self.state.is_in_transaction() {
             self.switched.clear();
+            self.altered.clear();
             self.state.uses_moving_shards.set(false);
         }
         self.end_if_in_the_way(command);
@@ -83,6 +85,10 @@ impl Session {
                 self.follow_copy(&before, keyspace);
             }
             self.follow_moves(&before, &now);
+            self.note_altered(&before, &now);
+            if outcome.is_ok() {
+                self.check_altered(command, &now).await;
+            }
             outcome = outcome.and_then(|()| self.check_transaction(command, &now));
         }
         let Err(error) = outcome else {
@@ -133,6 +139,23 @@ impl Session {
         }
     }
 
+    /// Narrower than [`Self::concerns`], for decisions that end a transaction.
+    pub(super) fn uses(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
+        let is_elsewhere = !is_in(self.state.database.as_ref(), keyspace)
+            && matches!(command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
+        !is_elsewhere && self.concerns(command, keyspace)
+    }
+
+    /// Not as a part of a longer name, nor in a string, unless that is prepared.
+    fn has_word(&self, sql: &[u8], name: &str) -> bool {
+        let mut names = vt_sql::Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+        names.any(|it| {
+            let word = it.span.name_of(sql);
+            word.eq_ignore_ascii_case(b"PREPARE")
+                || word.split(|it| b"$:@/[".contains(it)).next() == Some(name.as_bytes())
+        })
+    }
+
     /// Whether a statement has found its tables gone, and no routing has come since to explain it.
     fn may_lack_news(&self) -> bool {
         let is_current = |it: &&_| self.worker.topology.is_current(it);
@@ -153,7 +176,11 @@ impl Session {
     /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already. One on
     /// a replica waits: it blocks no switch, and could otherwise read the new tables before the router knows of them.
     async fn wait_for_switch(&mut self, command: &Command<'_>) -> Result<(), RouterError> {
-        if self.state.is_in_transaction() && self.replans == 0 && !self.is_at_replica() {
+        if self.state.is_in_transaction()
+            && self.replans == 0
+            && !self.is_at_replica()
+            && !self.races_switch(command)
+        {
             return Ok(());
         }
         let (mut changes, mut place, since) =
@@ -209,7 +236,7 @@ impl Session {
         matches!(self.state.role(), Role::Replica | Role::Rdonly)
     }
 
-    /// Keeps the session from reading a workflow's copy as it was before the switch, when it lacked the last changes.
+    /// Lets the session's reads on replicas wait for a switch.
     fn follow_copy(&mut self, before: &RoutingSnapshot, keyspace: &KeyspaceRoute) {
         let Some(switch) = &keyspace.last_switch else {
             return;
@@ -220,11 +247,6 @@ impl Session {
                 .is_some_and(|it| it.time_ms >= switch.time_ms)
         }) {
             return;
-        }
-        // The switch itself has waited for the keyspace's own transactions on the primary.
-        let was_seen = is_in(self.state.database.as_ref(), keyspace) && !self.is_at_replica();
-        if self.state.is_in_transaction() && !was_seen {
-            self.switched.push(keyspace.name.to_string());
         }
         // A replica that has the session's writes may not have them in the copy yet. The GTID is of one replica set only.
         let mut sets = keyspace.shards.iter().map(|it| &it.replica_set);
@@ -274,7 +296,7 @@ impl Session {
     ) -> Result<(), RouterError> {
         let mut switched = self.switched.iter().filter_map(|it| now.keyspace(it));
         let Some(keyspace) =
-            switched.find(|it| self.concerns(command, it) || self.may_reach(command, it))
+            switched.find(|it| self.uses(command, it) || self.may_reach(command, it))
         else {
             return Ok(());
         };

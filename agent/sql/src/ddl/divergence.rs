@@ -118,7 +118,10 @@ impl Divergence {
     }
 
     fn of_expressions(&self, words: &Words<'_>, clause: Range<usize>) -> Vec<Self> {
-        if !words.is_any(clause.start, "ADD MODIFY CHANGE") {
+        if !words.is_any(
+            clause.start,
+            "ADD MODIFY CHANGE CONVERT FORCE ENGINE ALGORITHM DROP ORDER PARTITION",
+        ) {
             return Vec::new();
         }
         let setting = |name: &str| Self {
@@ -137,7 +140,21 @@ impl Divergence {
             }),
             _ => None,
         });
-        each.collect()
+        // A rebuild computes the generated columns again that the table has already.
+        let existing = [
+            ("div_precision_increment", "/"),
+            ("default_week_format", "week("),
+        ]
+        .map(|(name, text)| Self {
+            definition: Some(format!("SUM(LOCATE('{text}', generation_expression)) > 0")),
+            ..setting(name)
+        });
+        each.chain(existing).collect()
+    }
+
+    /// Whether any ALTER TABLE has it, and only an unusual session makes it apply.
+    pub fn is_remote(&self) -> bool {
+        self.session.is_some() && self.definition.is_some()
     }
 
     /// For the session that sends the statement.
@@ -217,7 +234,8 @@ mod tests {
                 &LexOptions::default(),
             );
             let said = found
-                .first()
+                .iter()
+                .find(|it| !it.is_remote())
                 .map(|it| it.refusal().contains(advice.unwrap_or_default()));
             assert_eq!(said, advice.map(|_| true), "{clauses}");
         }

@@ -46,6 +46,8 @@ pub struct Copier {
     pub is_current: bool,
     /// Since when the copies have needed no change, as far as this session knows.
     pub complete_since: Option<Instant>,
+    /// Since when they have had all rows.
+    pub filled_since: Option<Instant>,
     /// For each flow, the fewest rows of a chunk.
     pub rows_min: Vec<u64>,
     pub chunk_rows: u64,
@@ -97,6 +99,7 @@ impl Copier {
             current_at: None,
             is_current: false,
             complete_since: None,
+            filled_since: None,
             rows_min,
             log,
             saved_at: Instant::now(),
@@ -197,6 +200,7 @@ impl Copier {
         self.current_at = is_current.then_some(began).or(self.current_at);
         self.is_current = is_current;
         if is_current && self.next_flow().is_none() {
+            self.filled_since.get_or_insert_with(Instant::now);
             self.complete_since.get_or_insert_with(Instant::now);
         }
         Ok(is_current)

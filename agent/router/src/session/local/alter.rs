@@ -16,9 +16,17 @@ use crate::error::RouterError;
 use crate::execute::ServerStatement;
 use crate::session::{End, Session};
 
+/// Variables that change the values of expressions, and that the binary log leaves out.
+const UNREPLICATED: [&str; 2] = ["div_precision_increment", "default_week_format"];
+
 impl Session {
     fn divergences(&self, sql: &[u8]) -> Vec<Divergence> {
-        Divergence::find(&decode(sql, &self.state.charset()), &self.state.lex)
+        let mut found = Divergence::find(&decode(sql, &self.state.charset()), &self.state.lex);
+        let is_unusual = UNREPLICATED
+            .iter()
+            .any(|it| self.state.settings.contains_key(it.as_bytes()));
+        found.retain(|it| is_unusual || !it.is_remote());
+        found
     }
 
     /// Whether the router must see this statement at the moment when it runs.
@@ -33,6 +41,9 @@ impl Session {
             let end = it.rest.unwrap_or(sql.len());
             let text = &sql[std::mem::replace(&mut start, end)..end];
             match (&it.kind, source(&it, sql, &self.state.lex)) {
+                (Kind::Set(all), _) => all
+                    .iter()
+                    .any(|it| UNREPLICATED.iter().any(|name| name.as_bytes() == it.name)),
                 (Kind::Ddl, _) => self.watches_alter(text),
                 (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)
                     if !self.state.named_statements.is_empty() =>

@@ -1,0 +1,96 @@
+//! Keeps a transaction that was open at the switch of an online schema change from reading that table. In its
+//! snapshot, the copy may lack the last changes. It can go on with other tables.
+
+use vt_proto::routing::RoutingSnapshot;
+use vt_sql::ddl::{NameCase, decode};
+use vt_sql::{Lexer, unquote};
+use vt_wire::command::Command;
+use vt_wire::packet::join_payload;
+
+use super::Session;
+use crate::definitions::Inspector;
+
+/// A table that has switched during the open transaction.
+#[derive(Debug)]
+pub(super) struct Altered {
+    keyspace: String,
+    /// Empty: any.
+    table: String,
+    /// Whether a view or a stored program may use it. None: nobody has asked yet.
+    has_users: Option<bool>,
+}
+
+impl Session {
+    pub(super) fn note_altered(&mut self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
+        if self.state.is_in_transaction() {
+            let tables = self
+                .worker
+                .topology
+                .alters()
+                .between(before, now)
+                .into_iter();
+            self.altered.extend(tables.map(|(keyspace, table)| Altered {
+                keyspace,
+                table,
+                has_users: None,
+            }));
+        }
+    }
+
+    /// Marks the keyspace as switched if the command may use such a table, which ends the transaction.
+    pub(super) async fn check_altered(&mut self, command: &Command<'_>, now: &RoutingSnapshot) {
+        let mut all = std::mem::take(&mut self.altered);
+        for it in &mut all {
+            if !now
+                .keyspace(&it.keyspace)
+                .is_some_and(|it| self.uses(command, it))
+            {
+                continue;
+            }
+            let is_named = it.table.is_empty() || self.names_table(command, &it.table);
+            if !is_named && it.has_users.is_none() {
+                let executor = self.executor();
+                if let Ok(inspector) = Inspector::new(executor.own_account(), &it.keyspace) {
+                    it.has_users = inspector.has_stored_users(&it.table).await.ok();
+                }
+            }
+            if is_named || it.has_users != Some(false) {
+                self.switched.push(it.keyspace.clone());
+            }
+        }
+        self.altered = all;
+    }
+
+    /// Whether the command could reach a table after its switch, and before the router hears of that.
+    pub(super) fn races_switch(&self, command: &Command<'_>) -> bool {
+        let imminent = self.worker.topology.alters().imminent();
+        imminent.iter().any(|it| self.names_table(command, &it.1))
+    }
+
+    /// A column of that name counts too, and so does EXECUTE, whose text only the server has.
+    fn names_table(&self, command: &Command<'_>, table: &str) -> bool {
+        let sql = match command {
+            Command::Query(sql) => sql.to_vec(),
+            Command::StmtExecute { statement_id, .. } => {
+                match self.state.statements.get(statement_id) {
+                    Some(it) => it.over_shards.as_deref().map_or_else(
+                        || join_payload(&it.prepare_wire)[1..].to_vec(),
+                        <[u8]>::to_vec,
+                    ),
+                    None => return false,
+                }
+            }
+            _ => return false,
+        };
+        let (text, options) = (
+            decode(&sql, &self.state.charset()),
+            self.state.lex.for_utf8(),
+        );
+        let mut names = Lexer::new(text.as_bytes(), &options).filter(|it| it.kind.is_name());
+        names.any(|it| {
+            let name = unquote(it.span.of(text.as_bytes()));
+            name.eq_ignore_ascii_case(b"EXECUTE")
+                || NameCase::Insensitive.may_mean(&String::from_utf8_lossy(&name), table)
+        })
+    }
+}
