@@ -138,6 +138,7 @@ async fn answer<S: Servers>(
     }
     Ok(match question {
         Question::Columns { keyspace, table } => {
+            servers.resolve_table(scope, (keyspace, table)).await?;
             let shard = servers.any_shard(scope, keyspace)?;
             let rows = servers
                 .query_catalog(&shard, Column::query(&shard.schema, table))

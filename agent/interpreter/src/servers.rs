@@ -69,6 +69,15 @@ pub trait Servers {
     /// Runs a query with the router's own account, outside the session's transaction.
     async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Self::Error>;
 
+    /// Finds out which table a name means, if that depends on whether the servers ignore case. By default they do not.
+    async fn resolve_table(
+        &mut self,
+        _scope: &mut Self::Scope,
+        _table: (&str, &[u8]),
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     fn add_columns(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), columns: Vec<Column>);
 
     fn add_keys(&mut self, scope: &mut Self::Scope, table: (&str, &[u8]), keys: Keys);

@@ -6,6 +6,7 @@ mod keyspaces;
 mod names;
 pub mod rules;
 pub mod sequences;
+pub mod spelling;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -443,6 +444,7 @@ impl CatalogCache {
         table: &[u8],
         learn: impl FnOnce(&mut Table) + Clone,
     ) {
+        let table = &*catalog.spelling(keyspace, table);
         let mut known = self.known.borrow_mut();
         for place in catalog
             .own

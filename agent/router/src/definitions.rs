@@ -111,7 +111,12 @@ impl Inspector<'_> {
             return Ok(Vec::new());
         }
         let present = self.table_names().await?;
-        changed.retain(|it| present.iter().any(|name| name == it.0));
+        let before = &self.with_name_case(before).await?;
+        let after = &self.with_name_case(after).await?;
+        for (name, _) in &changed {
+            after.check_single_entry(name).map_err(refusal)?;
+        }
+        changed.retain(|it| present.iter().any(|name| after.is_same_table(name, it.0)));
         let mut warnings = Vec::new();
         for (name, entry) in changed {
             self.check_entry(after, &self.facts(name).await?, before.table(name), entry)
@@ -144,7 +149,7 @@ impl Inspector<'_> {
         vschema: &CompiledKeyspace,
         renamed: &mut Vec<Vec<u8>>,
     ) -> Result<Vec<String>, Failure> {
-        let changes = Changes::read(sql.as_bytes(), &LexOptions::default());
+        let changes = Changes::read_in(vschema, sql.as_bytes(), &LexOptions::default());
         if changes.has_query && self.has_several_shards() {
             return Err(refusal(format!(
                 "`{sql:.80}` would run its query in each shard separately; send it with `vtctl sql`"
@@ -308,6 +313,10 @@ async fn verdict(
         },
         &check.keyspace,
     )?;
+    let vschema = match check.is_audit || !check.statements.is_empty() {
+        true => inspector.with_name_case(&vschema).await?,
+        false => vschema,
+    };
     if check.is_audit {
         verdict.problems = inspector.audit(&vschema).await?;
     }

@@ -18,6 +18,7 @@ mod requests;
 mod sequences;
 mod servers;
 mod snapshot;
+mod spelling;
 mod steps;
 mod sums;
 mod syntax;

@@ -1,11 +1,14 @@
 //! Validates the document of a keyspace, and compiles it into the form that a router uses for every statement. Shard
 //! ranges and other keyspaces are not known here.
 
+mod spelling;
 mod table;
 mod types;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
+
+use vt_sql::ddl::NameCase;
 
 use super::document::{ForeignKeyMode, Keyspace};
 use super::finding::{Finding, Findings, Item};
@@ -22,6 +25,10 @@ pub struct CompiledKeyspace {
     // By bytes, because that is how statements name them.
     tables: BTreeMap<Vec<u8>, CompiledTable>,
     vindexes: BTreeMap<Vec<u8>, Arc<Vindex>>,
+    /// The keys of `tables`, by their lower case.
+    spellings: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// How its servers compare the names of tables. None: they were not asked yet, and only exact names are found.
+    pub name_case: Option<NameCase>,
 }
 
 /// How the rows of a table lie in the shards.
@@ -79,7 +86,7 @@ pub struct Sequence {
 
 impl CompiledKeyspace {
     pub fn table(&self, name: &[u8]) -> Option<&CompiledTable> {
-        self.tables.get(name)
+        self.tables.get(&*self.spelling(name))
     }
 
     /// A vindex by its name, as `SELECT .. FROM vindex` asks for it.
@@ -171,6 +178,11 @@ impl Keyspace {
             sharded: self.sharded,
             require_explicit_routing: self.require_explicit_routing,
             foreign_key_mode: self.foreign_key_mode,
+            spellings: tables
+                .keys()
+                .map(|it| (spelling::lower(it), it.clone()))
+                .collect(),
+            name_case: None,
             tables,
             vindexes: vindexes.into_iter().map(by_bytes).collect(),
         };

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use vt_sql::{LexOptions, TokenKind, cursor::Cursor, ddl::Words, keyword::Keyword};
+use vt_vschema::CompiledKeyspace;
 
 use super::functions::varying_call;
 
@@ -94,6 +95,11 @@ impl Changes {
     }
 
     pub fn read(sql: &[u8], options: &LexOptions) -> Self {
+        Self::read_in(&CompiledKeyspace::default(), sql, options)
+    }
+
+    /// Its tables are spelled as in the vschema.
+    pub fn read_in(vschema: &CompiledKeyspace, sql: &[u8], options: &LexOptions) -> Self {
         let mut items: Vec<_> = Cursor::new(sql, 0, options).collect();
         while items
             .last()
@@ -134,12 +140,16 @@ impl Changes {
             ("drop" | "truncate", Keyword::Table) => changes.verb = Verb::RemoveRows,
             ("rename", Keyword::Table) => {
                 for pair in std::mem::take(&mut changes.tables).chunks_exact(2) {
-                    changes.rename(&pair[0], &pair[1]);
+                    changes.rename(&vschema.spelling(&pair[0]), &vschema.spelling(&pair[1]));
                 }
-                changes.renames.retain(|(from, to)| from != to);
             }
             _ => {}
         }
+        let renamed = changes.renames.iter_mut().flat_map(|(from, to)| [from, to]);
+        for name in renamed.chain(&mut changes.tables) {
+            *name = vschema.spelling(name).into_owned();
+        }
+        changes.renames.retain(|(from, to)| from != to);
         changes
     }
 

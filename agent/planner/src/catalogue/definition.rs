@@ -90,7 +90,7 @@ impl<'a> Definition<'a> {
         Ok(Definition {
             sql,
             is_temporary: statement.traits.contains(Traits::TEMPORARY_TABLE),
-            changes: Changes::read(sql, options),
+            changes: Changes::read_in(vschema, sql, options),
             source,
             done: done(&text, thing),
             qualifiers: statement.schemas,

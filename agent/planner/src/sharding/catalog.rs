@@ -5,6 +5,8 @@ pub mod details;
 pub mod keys;
 pub mod sequence;
 
+use std::borrow::Cow;
+
 use vt_vschema::CompiledKeyspace;
 
 use self::column::Column;
@@ -34,6 +36,19 @@ pub struct Keyspace<'a> {
     pub vschema: Option<&'a CompiledKeyspace>,
     pub shards: &'a [Shard],
     pub owners: &'a Owners,
+}
+
+impl Keyspace<'_> {
+    /// The one name under which a table is planned, however the statement spells it.
+    pub fn spelling<'a>(&self, table: &'a [u8]) -> Cow<'a, [u8]> {
+        self.vschema
+            .map_or(Cow::Borrowed(table), |it| it.spelling(table))
+    }
+
+    /// Whether its servers take two names of tables, or two aliases, for the same.
+    pub fn is_same_table(&self, one: &[u8], other: &[u8]) -> bool {
+        one == other || self.vschema.is_some_and(|it| it.is_same_table(one, other))
+    }
 }
 
 /// What is known of keyspaces and tables.

@@ -41,6 +41,7 @@ pub fn dispatch(statement: &Statement<'_>) -> Result<Route, Refusal> {
         statement.questions.reads_clock.set(true);
     }
     update_delete::check_targets(statement)?;
+    table::check_column_spellings(statement, &all)?;
     match statement.tree.kind(statement.tree.root()) {
         NodeKind::Insert { .. } => insert::route(statement),
         NodeKind::Update { .. } | NodeKind::Delete { .. } => update_delete::route(statement),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_sql::{
     LexOptions, Lexer, Span,
+    ddl::NameCase,
     splice::qualified,
     syntax::{
         Modes, Problem,
@@ -119,6 +120,56 @@ impl Rules {
             }
         }
         Ok((!renames.is_empty()).then(|| renamed(sql, &tree, &names, &renames)))
+    }
+
+    /// The tables with rules that a query names in another case, so that the rules miss them.
+    pub fn misspelled(
+        &self,
+        sql: &[u8],
+        options: &LexOptions,
+        modes: Modes,
+        own: &str,
+    ) -> Vec<&TableName> {
+        let is_near = |word: &[u8], name: &[u8]| {
+            word != name
+                && match word.is_ascii() {
+                    true => word.eq_ignore_ascii_case(name),
+                    false => NameCase::Insensitive.same(
+                        &String::from_utf8_lossy(word),
+                        &String::from_utf8_lossy(name),
+                    ),
+                }
+        };
+        let words = Lexer::new(sql, options).filter(|it| it.kind.is_name());
+        let mut words = words.map(|it| it.span.name_of(sql));
+        let has_near = words.any(|word| self.words.iter().any(|it| is_near(&word, it)));
+        let Some(Ok(tree)) = has_near.then(|| parse_from(sql, 0, options, modes)) else {
+            return Vec::new();
+        };
+        let text = |span: Span| String::from_utf8_lossy(&span.name_of(sql)).into_owned();
+        let mut found = Vec::new();
+        for table in Names::of(&tree, sql, &()).tables {
+            let Source::Stored { schema, name } = table.source else {
+                continue;
+            };
+            let written = TableName {
+                keyspace: Some(schema.map_or(own.to_owned(), text)),
+                table: text(name),
+            };
+            let is_alike = |it: &TableName| {
+                it.keyspace == written.keyspace
+                    && NameCase::Insensitive.same(&it.table, &written.table)
+            };
+            let alike = self.targets.iter().filter(|it| is_alike(&it.0.0));
+            if alike.clone().all(|it| it.0.0 != written) {
+                found.extend(
+                    alike
+                        .filter(|it| !it.1.as_ref().is_some_and(is_alike))
+                        .map(|it| &it.0.0),
+                );
+            }
+        }
+        found
     }
 
     /// The keyspace that a session without a database means where there is no other.

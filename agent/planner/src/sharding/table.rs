@@ -5,7 +5,8 @@ pub mod identity;
 pub mod reduction;
 
 use vt_sql::{
-    Span,
+    Lexer, Span,
+    ddl::NameCase,
     splice::Splices,
     syntax::{
         NodeId, NodeKind,
@@ -66,7 +67,11 @@ impl RoutedTable<'_> {
         let mut locks = names.block(used.block).locks.iter().copied();
         locks.find(|lock| {
             let mut named = tree.children(*lock).peekable();
-            named.peek().is_none() || named.any(|it| *tree.span(it).name_of(sql) == *name)
+            named.peek().is_none()
+                || named.any(|it| {
+                    self.keyspace
+                        .is_same_table(&tree.span(it).name_of(sql), name)
+                })
         })
     }
 
@@ -153,7 +158,7 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Ref
         let Some((keyspace, chosen)) = home(statement.catalog, schema.as_deref()) else {
             continue;
         };
-        let name = name.name_of(statement.sql).into_owned();
+        let name = keyspace.spelling(&name.name_of(statement.sql)).into_owned();
         let table = keyspace
             .vschema
             .map(|it| it.table(&name).unwrap_or(CompiledTable::unlisted()));
@@ -209,6 +214,41 @@ fn choose(
         ))
     })?;
     used.is_narrowed = true;
+    Ok(())
+}
+
+/// The planner ignores the case of ASCII letters only, and servers that of all. A write must not set a column unnoticed that
+/// places or numbers its rows.
+pub fn check_column_spellings(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+) -> Result<(), Refusal> {
+    let Statement {
+        tree, sql, names, ..
+    } = statement;
+    if matches!(tree.kind(tree.root()), NodeKind::Delete { .. }) {
+        return Ok(());
+    }
+    for used in all
+        .iter()
+        .filter(|it| names.table(it.id).changes && !sql.is_ascii())
+    {
+        let numbered = used.sequence(statement).map(|it| it.1);
+        let vindexes = used.table.into_iter().flat_map(|it| &it.vindexes);
+        let columns = vindexes.flat_map(|it| &it.columns).chain(&numbered);
+        for column in columns.filter(|it| !it.is_ascii()) {
+            let words = Lexer::new(sql, statement.options).filter(|it| it.kind.is_name());
+            let mut words =
+                words.map(|it| String::from_utf8_lossy(&it.span.name_of(sql)).into_owned());
+            if let Some(word) = words.find(|it| {
+                !it.eq_ignore_ascii_case(column) && NameCase::Insensitive.same(it, column)
+            }) {
+                return Err(Refusal::Construct(format!(
+                    "capitals outside ASCII in {word}, a vindex or auto-increment column; spell it {column}, also in the table's definition"
+                )));
+            }
+        }
+    }
     Ok(())
 }
 

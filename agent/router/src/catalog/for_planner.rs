@@ -12,6 +12,7 @@ const NO_KEYS: &Keys = &Keys {
 
 impl StatementCatalog {
     fn temporary(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
+        let table = &*self.spelling(keyspace, table);
         let mut all = self.temporary_tables.iter();
         Some(
             &all.find(|it| it.keyspace == keyspace && it.name == table)?
@@ -35,19 +36,37 @@ impl Catalog for StatementCatalog {
     }
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {
-        let stored = || self.find(keyspace)?.tables.get(table)?.columns.as_deref();
+        let stored = || {
+            self.find(keyspace)?
+                .tables
+                .get(&*self.spelling(keyspace, table))?
+                .columns
+                .as_deref()
+        };
         self.temporary(keyspace, table).or_else(stored)
     }
 
     fn keys(&self, keyspace: &str, table: &[u8]) -> Option<&Keys> {
-        let stored = || self.find(keyspace)?.tables.get(table)?.keys.as_deref();
+        let stored = || {
+            self.find(keyspace)?
+                .tables
+                .get(&*self.spelling(keyspace, table))?
+                .keys
+                .as_deref()
+        };
         self.temporary(keyspace, table)
             .map(|_| NO_KEYS)
             .or_else(stored)
     }
 
     fn details(&self, keyspace: &str, table: &[u8]) -> Option<&Details> {
-        let stored = || self.find(keyspace)?.tables.get(table)?.details.as_deref();
+        let stored = || {
+            self.find(keyspace)?
+                .tables
+                .get(&*self.spelling(keyspace, table))?
+                .details
+                .as_deref()
+        };
         self.temporary(keyspace, table)
             .map(|_| Details::NONE)
             .or_else(stored)

@@ -32,7 +32,7 @@ impl Inspector<'_> {
         let (present, mut problems) = (self.table_names().await?, Vec::new());
         for (name, entry) in vschema
             .tables()
-            .filter(|it| present.iter().any(|name| name == it.0))
+            .filter(|it| present.iter().any(|name| vschema.is_same_table(name, it.0)))
         {
             let facts = self.facts(name).await?;
             // The table may be dropped meanwhile.

@@ -6,11 +6,12 @@ use vt_interpreter::Row;
 use vt_planner::catalogue::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_sql::value::hex;
-use vt_vschema::{CompiledTable, OWN_LOOKUP_SUFFIX};
+use vt_vschema::{CompiledKeyspace, CompiledTable, OWN_LOOKUP_SUFFIX};
 
 use crate::backend::Failure;
 use crate::backend::own_account::{OwnAccount, if_table_exists, number};
 use crate::catalog::StatementCatalog;
+use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
 use crate::error::RouterError;
 
 pub struct Inspector<'a> {
@@ -74,6 +75,25 @@ impl<'a> Inspector<'a> {
         self.account
             .rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
             .await
+    }
+
+    /// The same vschema, which finds tables as the servers do.
+    pub async fn with_name_case(
+        &self,
+        vschema: &CompiledKeyspace,
+    ) -> Result<CompiledKeyspace, Failure> {
+        let mut vschema = vschema.clone();
+        // With one shard and no lookups, no row can be hidden, and the checks need no server.
+        if self.has_several_shards()
+            || vschema
+                .tables()
+                .any(|it| it.1.owned_lookups().next().is_some())
+        {
+            vschema.name_case = Some(name_case_of(
+                &self.rows_at(&self.first, NAME_CASE_QUERY).await?,
+            ));
+        }
+        Ok(vschema)
     }
 
     pub(super) async fn table_names(&self) -> Result<Vec<Vec<u8>>, Failure> {

@@ -306,7 +306,12 @@ fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
         .vschema
         .tables()
         .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
-    references.map(|(name, _)| name.to_vec()).collect()
+    // Also as the servers list them.
+    let case = home.vschema.name_case.unwrap_or_default();
+    let listed = |name| case.key(&String::from_utf8_lossy(name)).into_bytes();
+    references
+        .flat_map(|(name, _)| [name.to_vec(), listed(name)])
+        .collect()
 }
 
 /// Says where it stands, with the server's own error.

@@ -36,10 +36,11 @@ struct Upload {
 impl Executor<'_> {
     pub(super) async fn load_data(
         &mut self,
-        catalog: &StatementCatalog,
+        catalog: &mut StatementCatalog,
         sql: &[u8],
         sequence: u8,
     ) -> Result<Reply, Failure> {
+        self.check_name_charset(sql)?;
         let mut load = LoadData::parse(sql, &self.state.lex)?;
         if !self.state.capabilities.contains(Capabilities::LOCAL_FILES) {
             return Err(Failure::Answer(RouterError::OfServer {
@@ -82,17 +83,20 @@ impl Executor<'_> {
 
     async fn describe_target(
         &mut self,
-        catalog: &StatementCatalog,
+        catalog: &mut StatementCatalog,
         load: &mut LoadData,
     ) -> Result<(), Failure> {
         let keyspace = match &load.keyspace {
             Some(name) => String::from_utf8_lossy(name).into_owned(),
             None => self.state.database_name().to_owned(),
         };
+        self.resolve_table(catalog, (&keyspace, &load.table))
+            .await?;
+        let name = catalog.spelling(&keyspace, &load.table).into_owned();
         let shard = self.any_shard(catalog, &keyspace)?;
         let mut temporary = self.state.pins.temporary_tables.iter();
         let columns: Vec<Column> =
-            match temporary.find(|it| it.keyspace == keyspace && it.name == load.table) {
+            match temporary.find(|it| it.keyspace == keyspace && it.name == name) {
                 Some(table) => table.columns.clone(),
                 None => {
                     let rows = self

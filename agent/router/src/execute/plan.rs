@@ -2,7 +2,7 @@
 
 use vt_interpreter::prepare;
 use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
-use vt_sql::{Kind, LexOptions, Lexer, Statement, TokenKind, Traits, classify};
+use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
 
 use super::ddl::Ddl;
 use super::metadata::MetadataQuery;
@@ -118,6 +118,15 @@ impl Executor<'_> {
         }
         let statement = &analysis.first;
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
+        if !is_of_session(&statement.kind) || matches!(statement.kind, Kind::Set(_) | Kind::Do) {
+            self.check_name_charset(sql)?;
+        }
+        if matches!(
+            statement.kind,
+            Kind::Ddl | Kind::Maintenance | Kind::Show(Show::TableLike)
+        ) {
+            Box::pin(self.resolve_names(catalog, &statement.kind, sql)).await?;
+        }
         if analysis.traits.contains(Traits::STORED_FUNCTION) {
             Box::pin(self.check_functions(catalog, analysis, sql)).await?;
         }
@@ -180,6 +189,9 @@ impl Executor<'_> {
     ) -> Result<Plan, Failure> {
         let (writes, is_read_only) = (statement.kind != Kind::Select, statement.is_read_only());
         self.begin_limits(sql)?;
+        if self.worker.topology.has_rules() && !catalog.is_inner_query {
+            Box::pin(self.check_rule_spellings(catalog, sql)).await?;
+        }
         self.worker.metrics.plans_made.inc();
         self.limit_plan(catalog);
         if is_read_only {
@@ -271,6 +283,7 @@ impl Executor<'_> {
         catalog: &mut StatementCatalog,
         sql: &[u8],
     ) -> Result<Plan, Failure> {
+        self.check_name_charset(sql)?;
         self.complete(catalog);
         self.context.only_reads = false;
         catalog.is_explained = true;

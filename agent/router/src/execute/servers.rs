@@ -64,6 +64,20 @@ impl Servers for Executor<'_> {
         self.own_account().rows(part).await
     }
 
+    async fn resolve_table(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        (keyspace, table): (&str, &[u8]),
+    ) -> Result<(), Failure> {
+        if catalog
+            .vschema(keyspace)
+            .is_some_and(|it| it.is_in_doubt(table))
+        {
+            Box::pin(self.name_case(catalog, keyspace)).await?;
+        }
+        Ok(())
+    }
+
     fn add_columns(
         &mut self,
         catalog: &mut StatementCatalog,

@@ -135,7 +135,9 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
         let mut named = self.insert.all.iter().filter(|it| {
             let alias = statement.names.table(it.id).alias;
             self.block.tables.contains(&it.id)
-                && alias.map_or(*it.name == *name, |it| it.name_of(statement.sql) == name)
+                && alias.map_or(it.keyspace.is_same_table(&it.name, &name), |it| {
+                    it.name_of(statement.sql) == name
+                })
         });
         named
             .next()

@@ -226,30 +226,12 @@ pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
 /// `SELECT NEXT 5 VALUES FROM seq`, `SELECT NEXT VALUE FROM seq`: any server tells the client the first number. None: it is another query.
 pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
     let Statement {
-        tree,
         sql,
         names,
         catalog,
         ..
     } = statement;
-    let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;
-    let list = tree.child(select, |it| it == NodeKind::SelectList)?;
-    let mut items = tree.children(list);
-    let (item, None) = (items.next()?, items.next()) else {
-        return None;
-    };
-    let count = match tree.kind(item) {
-        NodeKind::NextValues => tree.children(item).next(),
-        NodeKind::Aliased => {
-            let words = tree.span(item).of(sql).split(u8::is_ascii_whitespace);
-            let words: Vec<&[u8]> = words.filter(|it| !it.is_empty()).collect();
-            let is_next = matches!(words[..], [next, value]
-                if next.eq_ignore_ascii_case(b"NEXT") && value.eq_ignore_ascii_case(b"VALUE"));
-            is_next.then_some(())?;
-            None
-        }
-        _ => return None,
-    };
+    let count = next_count(statement)?;
     let [table] = &names.tables[..] else {
         return Some(construct(
             "NEXT ... VALUES from several tables; name one sequence table",
@@ -262,18 +244,22 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
     };
     let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
     let name = name.name_of(sql);
+    let name = keyspace.spelling(&name);
+    // With a table's columns, the catalog learns whether the case of its name matters.
+    if keyspace.vschema.is_some_and(|it| it.is_in_doubt(&name))
+        && catalog.columns(keyspace.name, &name).is_none()
+    {
+        let (keyspace, table) = (keyspace.name.to_owned(), name.into_owned());
+        return Some(Err(statement
+            .questions
+            .learn(Question::Columns { keyspace, table })));
+    }
     let known = keyspace.vschema.and_then(|it| it.table(&name));
     if keyspace.vschema.is_some() && known.is_none_or(|it| it.kind != TableKind::Sequence) {
         return Some(construct(
             "NEXT used on a non-sequence table; name a table whose vschema type is `sequence`",
         ));
     }
-    let count = count.map_or(1, |count| {
-        let is_number = tree.kind(count) == NodeKind::Literal(Literal::Number);
-        let text = std::str::from_utf8(tree.span(count).of(sql)).ok();
-        let number = text.filter(|_| is_number).and_then(|it| it.parse().ok());
-        number.unwrap_or(0)
-    });
     if count == 0 {
         return Some(construct(
             "NEXT n VALUES where n is not a positive integer; write a number such as NEXT 10 VALUES",
@@ -295,4 +281,33 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
         home.schema.clone(),
         sql,
     ))))
+}
+
+/// The number after NEXT, or 0 if it is no positive integer. None: it is another query.
+fn next_count(statement: &Statement<'_>) -> Option<u64> {
+    let Statement { tree, sql, .. } = statement;
+    let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;
+    let list = tree.child(select, |it| it == NodeKind::SelectList)?;
+    let mut items = tree.children(list);
+    let (item, None) = (items.next()?, items.next()) else {
+        return None;
+    };
+    let count = match tree.kind(item) {
+        NodeKind::NextValues => tree.children(item).next(),
+        NodeKind::Aliased => {
+            let words = tree.span(item).of(sql).split(u8::is_ascii_whitespace);
+            let words: Vec<&[u8]> = words.filter(|it| !it.is_empty()).collect();
+            let is_next = matches!(words[..], [next, value]
+                if next.eq_ignore_ascii_case(b"NEXT") && value.eq_ignore_ascii_case(b"VALUE"));
+            is_next.then_some(())?;
+            None
+        }
+        _ => return None,
+    };
+    Some(count.map_or(1, |count| {
+        let is_number = tree.kind(count) == NodeKind::Literal(Literal::Number);
+        let text = std::str::from_utf8(tree.span(count).of(sql)).ok();
+        let number = text.filter(|_| is_number).and_then(|it| it.parse().ok());
+        number.unwrap_or(0)
+    }))
 }

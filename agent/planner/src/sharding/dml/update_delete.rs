@@ -233,7 +233,7 @@ pub fn part(
             let table = names.table(it.id);
             table.changes && table.alias.is_none()
         });
-        if let Some(used) = plain.find(|it| it.name == *name) {
+        if let Some(used) = plain.find(|it| it.keyspace.is_same_table(&it.name, &name)) {
             let shards = &used.keyspace.shards;
             let own = shards.iter().position(|it| it.schema == target.schema);
             let any = || own.or(shards.iter().position(|it| it.set == target.set));

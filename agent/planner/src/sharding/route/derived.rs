@@ -119,10 +119,11 @@ pub fn star_columns(
     }
     let mut columns = Vec::new();
     for &table in &block.tables {
-        if named
-            .as_deref()
-            .is_some_and(|it| it != table_name(statement, table))
-        {
+        let is_meant = |name: &[u8]| {
+            let own = table_name(statement, table);
+            own == name || all.iter().any(|it| it.keyspace.is_same_table(&own, name))
+        };
+        if !named.as_deref().is_none_or(is_meant) {
             continue;
         }
         let names: Option<Vec<Vec<u8>>> = match all.iter().find(|it| it.id == table) {

@@ -46,7 +46,12 @@ impl<'a> ColumnResolver<'_, 'a> {
             let alias = names.table(**it).alias.map(|it| it.name_of(sql));
             let own = self.all.iter().find(|used| used.id == **it);
             let name = alias.as_deref().or(own.map(|it| &it.name[..]));
-            table.as_deref().is_none_or(|table| name == Some(table))
+            table.as_deref().is_none_or(|table| {
+                name == Some(table)
+                    || own
+                        .zip(name)
+                        .is_some_and(|(own, name)| own.keyspace.is_same_table(name, table))
+            })
         };
         let merges = |it: NodeId| {
             use JoinKind::{Natural, NaturalLeft, NaturalRight};

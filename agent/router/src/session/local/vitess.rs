@@ -52,7 +52,12 @@ impl Session {
                 return Ok(true);
             }
             Ok(Some(Command::AlterVschema(change))) => {
-                match self.alter_vschema(&change, sql).await {
+                let checked = self.executor().check_name_charset(sql);
+                let altered = match checked {
+                    Ok(()) => self.alter_vschema(&change, sql).await,
+                    Err(refusal) => Err(refusal.into()),
+                };
+                match altered {
                     Ok(warnings) => self.reply_changes(warnings, sequence).await?,
                     Err(failure) => self.answer_failure(failure, sequence).await?,
                 }

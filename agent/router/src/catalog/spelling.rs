@@ -1,0 +1,56 @@
+//! Remembers whether the servers of a sharded keyspace ignore the case of table names.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+
+use vt_interpreter::Row;
+use vt_sql::ddl::NameCase;
+use vt_vschema::CompiledKeyspace;
+
+use super::{CatalogCache, StatementCatalog};
+
+/// Its answer depends neither on the session's character set nor on its `sql_select_limit`.
+pub const NAME_CASE_QUERY: &str = "SELECT 1 FROM DUAL WHERE @@lower_case_table_names > 0 LIMIT 1";
+
+#[must_use]
+pub fn name_case_of(answer: &[Row]) -> NameCase {
+    match answer {
+        [] => NameCase::Sensitive,
+        _ => NameCase::Insensitive,
+    }
+}
+
+impl StatementCatalog {
+    #[must_use]
+    pub fn vschema(&self, keyspace: &str) -> Option<&CompiledKeyspace> {
+        self.find(keyspace)?.vschema.as_deref()
+    }
+
+    /// The name under which a table's definition is kept.
+    #[must_use]
+    pub fn spelling<'a>(&self, keyspace: &str, table: &'a [u8]) -> Cow<'a, [u8]> {
+        self.vschema(keyspace)
+            .map_or(Cow::Borrowed(table), |it| it.spelling(table))
+    }
+}
+
+impl CatalogCache {
+    /// Definitions and plans stay valid: none was kept under a name whose meaning this changes.
+    pub fn learn_name_case(&self, catalog: &mut StatementCatalog, keyspace: &str, case: NameCase) {
+        let all = catalog
+            .own
+            .iter_mut()
+            .chain(&mut catalog.named)
+            .chain(&mut catalog.sources);
+        for place in all.filter(|it| it.route.name.as_str() == keyspace) {
+            let mut known = self.known.borrow_mut();
+            let cached = known.get_mut(keyspace).filter(|it| Rc::ptr_eq(it, place));
+            if let Some(vschema) = &mut Rc::make_mut(place).vschema {
+                Rc::make_mut(vschema).name_case = Some(case);
+            }
+            if let Some(cached) = cached {
+                *cached = Rc::clone(place);
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! A name that a server resolves must not miss the vschema, or its table would count as one of the first shard alone.
+//! The two can differ in case and in character set.
+
+use vt_interpreter::Servers;
+use vt_planner::catalogue::Changes;
+use vt_planner::sharding::Refusal;
+use vt_sql::ddl::{NameCase, decode};
+use vt_sql::{ClientCharset, Kind, Lexer};
+use vt_vschema::TableKind;
+
+use super::Executor;
+use crate::backend::Failure;
+use crate::catalog::StatementCatalog;
+use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
+
+impl Executor<'_> {
+    /// The vschema and the definitions of tables are in UTF-8, and the planner compares bytes.
+    pub fn check_name_charset(&self, sql: &[u8]) -> Result<(), Refusal> {
+        // In swe7, some ASCII bytes are other letters.
+        if sql.is_ascii() && self.state.lex.charset != ClientCharset::Other {
+            return Ok(());
+        }
+        let charset = self.state.charset();
+        if charset.starts_with("utf8") || charset == "binary" {
+            return Ok(());
+        }
+        let mut is_alias = false;
+        for token in Lexer::new(sql, &self.state.lex).filter(|it| !it.kind.is_trivia()) {
+            let text = token.span.of(sql);
+            if token.kind.is_name() && !is_alias && !decode(text, &charset).is_ascii() {
+                return Err(Refusal::Construct(format!(
+                    "the non-ASCII name {:.64} in character set {charset}; connect with utf8mb4",
+                    decode(text, &charset)
+                )));
+            }
+            is_alias = text.eq_ignore_ascii_case(b"as");
+        }
+        Ok(())
+    }
+
+    /// How the keyspace's servers compare the names of tables. One of them is asked if that is not known yet.
+    pub(super) async fn name_case(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        keyspace: &str,
+    ) -> Result<NameCase, Failure> {
+        if let Some(case) = catalog.vschema(keyspace).and_then(|it| it.name_case) {
+            return Ok(case);
+        }
+        let shard = self.any_shard(catalog, keyspace)?;
+        let case = name_case_of(
+            &self
+                .query_catalog(&shard, NAME_CASE_QUERY.to_owned())
+                .await?,
+        );
+        self.worker.catalog.learn_name_case(catalog, keyspace, case);
+        Ok(case)
+    }
+
+    /// Before DDL, table maintenance and SHOW TABLE STATUS, whose tables the planner does not resolve.
+    pub(super) async fn resolve_names(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        kind: &Kind,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
+        let Some(home) = catalog.home() else {
+            return Ok(());
+        };
+        let lower = |name: &[u8]| {
+            NameCase::Insensitive
+                .key(&String::from_utf8_lossy(name))
+                .into_bytes()
+        };
+        // A server may answer with these in lower case: in rows that are summed, or as the parents of foreign keys.
+        let mut listed = home
+            .vschema
+            .tables()
+            .filter(|it| *kind == Kind::Ddl || matches!(it.1.kind, TableKind::Reference { .. }));
+        let is_needed = listed.any(|it| lower(it.0) != it.0)
+            || *kind == Kind::Ddl && {
+                let changes = Changes::read(sql, &self.state.lex);
+                let words = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+                let mut words = words.map(|it| it.span.name_of(sql).into_owned());
+                !changes.renames.is_empty()
+                    || words.any(|it| {
+                        home.vschema.is_in_doubt(&it)
+                            && (changes.tables.contains(&it)
+                                || home.vschema.table(&lower(&it)).is_some())
+                    })
+            };
+        drop(listed);
+        if is_needed {
+            let keyspace = home.keyspace.to_owned();
+            self.name_case(catalog, &keyspace).await?;
+        }
+        Ok(())
+    }
+
+    /// Routing rules compare names exactly, so another spelling would reach the table that a rule leads away from.
+    pub(super) async fn check_rule_spellings(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let state = &self.state;
+        for name in ready
+            .rules
+            .misspelled(sql, &state.lex, state.modes(), state.database_name())
+        {
+            let keyspace = name.keyspace.as_deref().unwrap_or_default();
+            if catalog.has(keyspace)
+                && self.name_case(catalog, keyspace).await? == NameCase::Insensitive
+            {
+                let what = format!(
+                    "another spelling of {name}, which has a routing rule; write {}",
+                    name.table
+                );
+                return Err(Refusal::Construct(what).into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+"""A name finds its vschema entry, or is refused, in any case and character set."""
+
+import json
+
+from ..cluster import USER
+from ..expect import Cases, contains, equal, expect, fails, until
+from ..session import HOST
+from ..stage import Stage, scenario, vschema_of
+from .sessions import add_lookup, answer, sharded
+
+ROWS = "(1, 1), (3, 3), (4, 4), (11, 11)"
+COLUMNS = "(id INT AUTO_INCREMENT PRIMARY KEY, n INT)"
+IN_ANY_CASE = (
+    "CREATE TABLE BY_N (n INT PRIMARY KEY, place VARBINARY(8))",
+    *(f"CREATE TABLE {it} {COLUMNS}" for it in ("orders", "CAFÉ", "land", "Plain")),
+    *(f"INSERT INTO {it} VALUES {ROWS}" for it in ("ORDERS", "cafÉ", "LAND", "PLAIN")),
+    *(f"SELECT * FROM {it} WHERE id = {key}" for it in ("Orders", "orders", "café", "CAFÉ") for key in (1, 4)),
+    "SELECT id FROM orders WHERE n = 4",
+    "SELECT ORDERS.*, Land.n FROM orders JOIN land USING (id) JOIN plain ON PLAIN.id = oRders.n ORDER BY 2 DESC LIMIT 3",
+    "SELECT orders.* FROM ORDERS ORDER BY n DESC LIMIT 2",
+    "UPDATE orders SET ORDERS.id = 2, n = 2 WHERE id = 4",
+    "SELECT * FROM Orders WHERE n = 2",
+    "DELETE orders FROM ORDERS JOIN Café USING (id) WHERE CAFÉ.n = 11",
+    "CREATE VIEW Recent AS SELECT * FROM Orders",
+    "SELECT * FROM RECENT",
+    "TRUNCATE ORDERS",
+    "SELECT n FROM by_n",
+    "INSERT INTO orders SELECT CAFÉ.* FROM Café",
+    "RENAME TABLE CAFÉ TO Step, STEP TO Bar",
+    "SELECT * FROM BAR",
+    "CREATE TEMPORARY TABLE Notes (id INT PRIMARY KEY)",
+    "INSERT INTO NOTES SELECT id FROM orders",
+    "SELECT * FROM notes",
+    "DROP TABLE noTes",
+    "PREPARE one FROM 'SELECT * FROM orDers WHERE id = 4'",
+    "EXECUTE one",
+)
+
+
+@scenario(117)
+def names_outside_ascii_hide_no_rows(stage: Stage) -> None:
+    keyspace = sharded(stage, vschema_of(größe=("id", "hash"), box=("höhe", "hash")))
+    session = stage.application(keyspace)
+    session.run(f"CREATE TABLE größe {COLUMNS}", "CREATE TABLE box (höhe INT PRIMARY KEY, s TEXT)", "CREATE VIEW körbe AS SELECT s FROM box")
+    for key, charset in ((4, "latin1"), (11, "cp1257")):
+        other = stage.application(keyspace)
+        other.connection.set_character_set(charset)
+        for sql in (
+            f"INSERT INTO größe VALUES {ROWS}",
+            "UPDATE box SET `höhe` = 1",
+            "SELECT * FROM körbe",
+            "SET @n = (SELECT COUNT(*) FROM größe)",
+            "RENAME TABLE größe TO size",
+            "LOAD DATA LOCAL INFILE 'rows' INTO TABLE größe",
+            # These bytes are also valid UTF-8, for another name.
+            "ALTER VSCHEMA ON `Ä©` ADD VINDEX hash(id)",
+        ):
+            with fails("1235", charset, "utf8mb4"):
+                other.run(sql)
+        # The router adds the list of columns in UTF-8, which the server rejects.
+        with fails("1054"):
+            other.run(f"INSERT INTO box VALUES ({key}, '')")
+        session.run(f"INSERT INTO box VALUES ({key}, '')")
+        other.run("UPDATE box SET s = 'süß' /* ä */")
+        equal(other.value("SELECT s AS wört FROM box"), "süß", "a value under an alias")
+        equal(session.value(f"SELECT s FROM box WHERE höhe = {key}"), "süß", "the row by its key")
+    with fails("1235", "spell it höhe"):
+        session.run("UPDATE box SET HÖHE = 1 WHERE höhe = 4")
+
+
+@scenario(118, own_cluster=(2, 2), my_cnf=("lower_case_table_names=1",))
+def any_spelling_finds_a_table_where_servers_ignore_case(stage: Stage) -> None:
+    vschema = vschema_of(Orders=("id", "hash"), café=("id", "hash"), By_n=("n", "hash"))
+    vschema["tables"]["Land"] = {"type": "reference"}
+    add_lookup(vschema, "Orders", "n", "consistent_lookup_unique", "by_N")
+    cluster, keyspace, cases = stage.cluster, sharded(stage, vschema), Cases()
+    session, plain = stage.application(keyspace), stage.application(stage.keyspace())
+    for sql in IN_ANY_CASE:
+        with cases.case(sql):
+            wanted = answer(plain, sql)
+            expect(isinstance(wanted, tuple), f"one server answers with error {wanted}")
+            equal(answer(session, sql), wanted, "the answer")
+    with cases.case("all spellings share a counter"):
+        ids = [session.insert(f"INSERT INTO {it} (n) VALUES (0)") for it in ("bar", "Bar", "BAR") * 3]
+        equal(len(set(ids)), len(ids), "different ids")
+    for sql, reason in (
+        ("ALTER VSCHEMA ON orders ADD VINDEX hash(n)", "are one table"),
+        ("ALTER VSCHEMA ON PLAIN ADD VINDEX hash(id)", "rows"),
+        ("ALTER TABLE ORDERS DROP id", "vindex"),
+    ):
+        with cases.case(sql), fails(reason):
+            session.run(sql)
+    with cases.case("schema apply"), fails("vindex"):
+        stage.apply(keyspace, "ALTER TABLE BAR MODIFY id VARCHAR(9)")
+    with cases.case("export"):
+        file, login = cluster.folder / f"{keyspace}.sql", (f"--router={HOST}:{min(cluster.routers.values())}", f"--user={USER}")
+        cluster.vtctl("backup", "export", keyspace, str(file), *login, variables={"VT_PASSWORD": cluster.password})
+        dumped = file.read_text().partition("INSERT INTO `orders`")[2].partition(";")[0]
+        contains(dumped.replace(" ", ""), "(1,1)", "(3,3)", "(4,4)", "(11,11)")
+    with cases.case("routing rules"):
+        rule = {"from_table": f"{keyspace}.bar", "to_tables": [f"{keyspace}.Orders"]}
+        cluster.vtctl("vschema", "apply-rules", "-", stdin=json.dumps({"rules": [rule]}))
+        until("the rule applies", lambda: session.value("SELECT COUNT(*) AS BAR FROM bar") == len(plain.rows("TABLE orders")))
+        with fails("1235", "routing rule"):
+            session.run("DELETE FROM BAR")
+    cases.finish()
+
+
+@scenario(119)
+def tables_that_differ_in_case_stay_apart(stage: Stage) -> None:
+    session = stage.application(sharded(stage, vschema_of(Orders=("id", "hash"), ORDERS=("n", "hash"))))
+    tables = list(enumerate(("Orders", "ORDERS", "orders")))
+    for number, table in tables:
+        session.run(f"CREATE TABLE {table} {COLUMNS}", f"INSERT INTO {table} VALUES (4, {number})")
+    for number, table in tables:
+        equal(session.rows(f"SELECT * FROM {table} WHERE id = 4"), [(4, number)], table)
+    session.run("ALTER TABLE orders RENAME COLUMN id TO number")
