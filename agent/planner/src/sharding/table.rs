@@ -229,13 +229,17 @@ pub fn check_column_spellings(
     if matches!(tree.kind(tree.root()), NodeKind::Delete { .. }) {
         return Ok(());
     }
+    // The tables that an UPDATE changes are found by its columns, so there each of them counts.
+    let is_update = matches!(tree.kind(tree.root()), NodeKind::Update { .. });
     for used in all
         .iter()
-        .filter(|it| names.table(it.id).changes && !sql.is_ascii())
+        .filter(|it| (is_update || names.table(it.id).changes) && !sql.is_ascii())
     {
         let numbered = used.sequence(statement).map(|it| it.1);
         let vindexes = used.table.into_iter().flat_map(|it| &it.vindexes);
         let columns = vindexes.flat_map(|it| &it.columns).chain(&numbered);
+        let others = used.columns(statement).iter().filter(|_| is_update);
+        let columns = columns.chain(others.map(|it| &it.name));
         for column in columns.filter(|it| !it.is_ascii()) {
             let words = Lexer::new(sql, statement.options).filter(|it| it.kind.is_name());
             let mut words =
@@ -244,7 +248,7 @@ pub fn check_column_spellings(
                 !it.eq_ignore_ascii_case(column) && NameCase::Insensitive.same(it, column)
             }) {
                 return Err(Refusal::Construct(format!(
-                    "capitals outside ASCII in {word}, a vindex or auto-increment column; spell it {column}, also in the table's definition"
+                    "a write that names the column {word} with non-ASCII letters in another case; spell it {column}, in the table's definition too"
                 )));
             }
         }
