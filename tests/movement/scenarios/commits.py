@@ -54,6 +54,15 @@ def every_way_to_commit_on_two_replica_sets_is_atomic(stage: Stage) -> None:
                 number, count = next(TRANSFERS), prepares(stage.cluster)
                 session.run(*before, *transfer(number, *ends), *behind)
                 equal((number in bank.check(), prepares(stage.cluster) - count), (commits, int(commits)), "committed, and prepared")
+    for sql in ("SET autocommit = 1, sql_mode = 'bad'", "SET autocommit = 1, autocommit = 0"):
+        with cases.case(sql), stage.cluster.application(bank.keyspace) as session:
+            number = next(TRANSFERS)
+            session.run("SET autocommit = 0", *transfer(number, here, there))
+            with fails("1235", "send COMMIT"):
+                session.run(sql)
+            equal(number in bank.check(), False, "committed by the refused statement")
+            session.run("COMMIT")
+            equal(number in bank.check(), True, "committed afterwards")
     cases.finish()
     bank.check_servers()
 

@@ -402,10 +402,11 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
     let Kind::Set(assignments) = classify(sql, &own.lex).kind else {
         return Err(CommitError::NotAlone.into());
     };
-    let mut wanted = assignments
+    let wanted = assignments
         .iter()
         .filter(|it| it.scope == Scope::Session && it.name == b"autocommit");
-    let Some(value) = wanted.next_back().map(|it| it.value.of(sql).trim_ascii()) else {
+    let mut values = wanted.map(|it| it.value.of(sql).trim_ascii());
+    let Some(value) = values.clone().next_back() else {
         return Ok(false);
     };
     let is_on = |value: &[u8]| match &unquote(value).to_ascii_lowercase()[..] {
@@ -413,6 +414,10 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
         b"0" | b"off" | b"false" => Some(false),
         _ => None,
     };
+    // If another assignment fails, a server commits nothing.
+    if assignments.len() > 1 && values.any(|it| is_on(it) != Some(false)) {
+        return Err(CommitError::NotAlone.into());
+    }
     if let Some(is_on) = is_on(value) {
         return Ok(is_on);
     }
