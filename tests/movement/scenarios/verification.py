@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from ..cluster import MAIN, SECOND, kill
+from ..cluster import MAIN, SECOND, frozen, kill
 from ..expect import CommandError, contains, equal, expect, fails, until
 from ..shop import LARGE, Shop, keyspace_id, shard_of
 from ..stage import Stage, scenario, vschema_of
@@ -191,6 +191,25 @@ def ddl_before_the_verification_keeps_the_old_table(stage: Stage) -> None:
     contains(workflow.stopped(), "can no longer be compared")
     equal(stage.admin().value(f"SELECT COUNT(*) FROM `{workflow.parked_old}`.item"), len(shop.books.items), "old rows")
     workflow.do("complete", "--force")
+
+
+@scenario(186)
+def a_write_that_slips_into_the_old_copy_of_a_move_is_reported(stage: Stage) -> None:
+    shop, primary = Shop(stage), stage.cluster.primary()
+    move, admin = ready(shop, "copy"), stage.admin()
+    is_opening = "SELECT COUNT(*) FROM performance_schema.processlist WHERE state LIKE '%commit%' AND info LIKE '/*%READ ONLY = 0'"
+    with held_after_switch(stage, move):
+        # Leaves time to stop the move between making the old copy writable and renaming it.
+        admin.run("SET GLOBAL binlog_group_commit_sync_delay = 500000")
+    try:
+        until("the old copy is being parked", lambda: admin.value(is_opening), pause=0.01)
+        with frozen(stage.cluster.engines(primary)):
+            admin.run(f"UPDATE {shop.name}.item SET n = 5 WHERE id = 700")
+    finally:
+        admin.run("SET GLOBAL binlog_group_commit_sync_delay = 0")
+    contains(move.stopped(), "has written to the old copy", "item")
+    equal(admin.value(f"SELECT n FROM {shop.name}.item WHERE id = 700"), 5, "the old row")
+    move.do("complete", "--force")
 
 
 @scenario(185)

@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use vt_planner::sharding::COUNTER_TABLE;
 use vt_proto::moves::{PARKED_PREFIX, parked_name};
-use vt_proto::workflow::Mark;
+use vt_proto::{wire::SwitchVerification, workflow::Mark};
 
-use super::{job::Job, mover::Mover, schemas::QUIET_SECONDS};
+use super::{job::Job, mover::Mover, schemas::QUIET_SECONDS, verification::status_at_giver};
 use crate::error::Result;
 use crate::plan::table::list;
 use crate::run::session::Session;
@@ -107,12 +107,15 @@ pub async fn rest(mover: &mut Mover<'_>, job: &Job, session: &mut Session) -> Re
     .await
     .is_err()
     {
-        is_parked = is_parked || park_old_copy(session, job).await?;
+        // The verification reads the tables by their present names, and reports those.
+        if !is_parked && status_at_giver(mover, job).await? < SwitchVerification::Running {
+            is_parked = park_old_copy(session, job).await?;
+        }
     }
     Ok(())
 }
 
-/// False while somebody reads it, as the verification of the switch does.
+/// False while somebody reads it.
 async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
     let (id, schemas) = (job.workflow.id, list(&job.schemas));
     let readers = format!(

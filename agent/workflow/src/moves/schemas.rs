@@ -2,7 +2,7 @@
 
 use vt_backup::tables::Table;
 use vt_planner::sharding::COUNTER_COLUMNS;
-use vt_proto::workflow::Mark;
+use vt_proto::workflow::{Mark, UNVERIFIED};
 
 use super::job::Job;
 use crate::error::{Error, Result};
@@ -58,9 +58,51 @@ impl Session {
         (schema, names): (&str, &[String]),
         are_parked: bool,
     ) -> Result<()> {
+        let is_locked = self.unprotect_and_lock(id, schema).await?;
+        let renamed = self
+            .rename_tables(&Mark::Internal.comment(id), (schema, names), are_parked)
+            .await;
+        if is_locked {
+            self.run("UNLOCK TABLES").await?;
+        }
+        renamed
+    }
+
+    /// MySQL cannot do both at once, so a router that has missed the switch can write in between. Then the copy becomes
+    /// read-only again, and the workflow stops and keeps it. False: it had no tables that READ ONLY protected.
+    async fn unprotect_and_lock(&mut self, id: u64, schema: &str) -> Result<bool> {
+        let tables = self.all_tables(schema).await?;
+        if tables.is_empty() || self.read_only_among(&[schema.to_owned()]).await?.is_empty() {
+            return self.unprotect(id, schema).await.map(|()| false);
+        }
+        let writes = format!(
+            "SELECT object_name, count_write FROM performance_schema.table_io_waits_summary_by_table \
+             WHERE object_schema = {} AND count_write > 0",
+            literal(schema)
+        );
+        let before = self.texts::<2>(&writes).await?;
         self.unprotect(id, schema).await?;
-        self.rename_tables(&Mark::Internal.comment(id), (schema, names), are_parked)
-            .await
+        let locked = self
+            .run(&format!(
+                "LOCK TABLES {} WRITE",
+                joined(&tables, " WRITE, ")
+            ))
+            .await;
+        let mut written = self.texts::<2>(&writes).await?;
+        written.retain(|it| !before.contains(it));
+        if locked.is_ok() && written.is_empty() {
+            return Ok(true);
+        }
+        self.run("UNLOCK TABLES").await?;
+        let protected = self.set_read_only(id, schema, true).await;
+        if written.is_empty() {
+            return protected.and(locked).map(|_| false);
+        }
+        Err(Error::Stop(format!(
+            "{UNVERIFIED}: a client that missed the switch has written to the old copy of {schema}, in {}. The old \
+             primary's binary log has those rows",
+            joined(written.iter().map(|it| &it[0]), ", ")
+        )))
     }
 
     /// The same in a schema that is writable. `mark` is the comment for readers of the binary log.

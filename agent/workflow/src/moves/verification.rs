@@ -72,6 +72,12 @@ pub async fn verify(mover: &mut Mover<'_>, job: &Job, control: &mut Control) -> 
     Ok(false)
 }
 
+pub async fn status_at_giver(mover: &Mover<'_>, job: &Job) -> Result<Verification> {
+    let values = read_values(&mut open_source(mover).await?, job).await?;
+    let stored = values.and_then(|it| Verdict::parse(it.get(VERDICT)?));
+    Ok(status(stored.as_ref(), &job.round(), true))
+}
+
 /// For the taker, before it drops the old copy: whether it must bring that copy up to date and compare it first.
 pub async fn must_compare_again(
     mover: &mut Mover<'_>,
@@ -83,9 +89,7 @@ pub async fn must_compare_again(
     if job.round() == 0 || job.workflow.force || control.is_removed() || is_rechecked {
         return Ok(false);
     }
-    let values = read_values(&mut open_source(mover).await?, job).await?;
-    let stored = values.and_then(|it| Verdict::parse(it.get(VERDICT)?));
-    match status(stored.as_ref(), &job.round(), true) {
+    match status_at_giver(mover, job).await? {
         Verification::Running | Verification::Failed => Err(Error::Temporary(
             "the old copy is kept until the switch is verified".to_owned(),
         )),
