@@ -135,7 +135,7 @@ impl<'a> Lexer<'a> {
 
     #[inline]
     fn name_end(&self, start: usize) -> usize {
-        if self.options.charset == ClientCharset::AsciiSafe {
+        if self.options.charset.is_ascii_safe() {
             return self.end_of(start, NAME);
         }
         let mut at = start;

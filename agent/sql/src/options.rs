@@ -3,9 +3,11 @@
 /// The classes of client character sets whose text is read alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum ClientCharset {
-    /// ASCII bytes stand for themselves, and no other byte for a blank: utf8mb4, ascii, euckr, cp1251, ...
+    /// ASCII bytes stand for themselves, and no other byte for a blank: UTF-8, ascii and binary.
     #[default]
     AsciiSafe,
+    /// The same, but bytes that are valid UTF-8 mean other characters: euckr, gb2312, cp1251, ...
+    National,
     // In these, a byte below 0x80 may be the second half of a character.
     Gbk,
     Gb18030,
@@ -23,10 +25,14 @@ pub enum ClientCharset {
 impl ClientCharset {
     /// Finds the class by the name that `character_set_client` carries.
     pub fn from_name(name: &[u8]) -> Self {
-        const ASCII_SAFE: &str = "utf8mb4 utf8mb3 utf8 ascii binary euckr ujis eucjpms gb2312 \
-            koi8r koi8u tis620 macce cp1251 cp1256 cp1257";
-        const BY_NAMES: [(ClientCharset, &str); 7] = [
-            (ClientCharset::AsciiSafe, ASCII_SAFE),
+        const NATIONAL: &str =
+            "euckr ujis eucjpms gb2312 koi8r koi8u tis620 macce cp1251 cp1256 cp1257";
+        const BY_NAMES: [(ClientCharset, &str); 8] = [
+            (
+                ClientCharset::AsciiSafe,
+                "utf8mb4 utf8mb3 utf8 ascii binary",
+            ),
+            (ClientCharset::National, NATIONAL),
             (ClientCharset::Gbk, "gbk"),
             (ClientCharset::Gb18030, "gb18030"),
             (ClientCharset::Big5, "big5"),
@@ -42,6 +48,10 @@ impl ClientCharset {
             .iter()
             .find(|(_, names)| names.split_ascii_whitespace().any(is_named))
             .map_or(ClientCharset::Other, |(charset, _)| *charset)
+    }
+
+    pub fn is_ascii_safe(self) -> bool {
+        matches!(self, ClientCharset::AsciiSafe | ClientCharset::National)
     }
 
     /// Whether a byte that is not ASCII is a blank.
@@ -72,6 +82,7 @@ impl ClientCharset {
         };
         let is_pair = match self {
             ClientCharset::AsciiSafe
+            | ClientCharset::National
             | ClientCharset::Latin
             | ClientCharset::Dos
             | ClientCharset::Other => false,

@@ -115,3 +115,14 @@ def tables_that_differ_in_case_stay_apart(stage: Stage) -> None:
     for number, table in tables:
         equal(session.rows(f"SELECT * FROM {table} WHERE id = 4"), [(4, number)], table)
     session.run("ALTER TABLE orders RENAME COLUMN id TO number")
+
+
+@scenario(117)
+def a_value_whose_bytes_look_like_utf8_finds_its_shard(stage: Stage) -> None:
+    keyspace = sharded(stage, vschema_of(word=("text", "xxhash")))
+    session, other = stage.application(keyspace), stage.application(keyspace)
+    other.connection.set_character_set("gb2312")
+    session.run("CREATE TABLE word (text VARCHAR(9) COLLATE utf8mb4_0900_bin PRIMARY KEY)")
+    for word in "áâãäåæçè".encode().decode("gb2312"):
+        session.run(f"INSERT INTO word VALUES ('{word}')")
+        equal(other.column(f"SELECT text FROM word WHERE text = '{word}'"), [word], "the row by its key")

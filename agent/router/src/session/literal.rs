@@ -1,6 +1,6 @@
 //! Formats the parameters of prepared statements as SQL literals, with the same type and bytes that the client sent.
 
-use vt_sql::{ClientCharset, LexOptions, value::string};
+use vt_sql::{LexOptions, value::string};
 use vt_wire::values::Value;
 
 /// Longer binary values stand in quotes: in hexadecimal, what fits into a packet as a parameter would not fit as a literal.
@@ -43,14 +43,14 @@ impl Writer<'_> {
     }
 
     fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
-        match bytes.len() > HEX_LENGTH_MAX && self.options.charset == ClientCharset::AsciiSafe {
+        match bytes.len() > HEX_LENGTH_MAX && self.options.charset.is_ascii_safe() {
             true => [b"_binary", &self.text(bytes)[..]].concat(),
             false => string("binary", bytes).into_bytes(),
         }
     }
 
     fn text(&self, text: &[u8]) -> Vec<u8> {
-        if self.options.charset != ClientCharset::AsciiSafe {
+        if !self.options.charset.is_ascii_safe() {
             // A byte of a quote or a backslash may be half of a character there.
             return string(self.charset, text).into_bytes();
         }
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(bytes(&[b'z'; 5_000]).len(), 5_000 + "_binary''".len());
         writer.options.no_backslash_escapes = true;
         assert_eq!(writer.value(&text), b"'it''s a \\'");
-        writer.options.charset = ClientCharset::Gbk;
+        writer.options.charset = vt_sql::ClientCharset::Gbk;
         assert_eq!(writer.value(&Value::Text(b"a\\".to_vec())), b"_gbk x'615c'");
         assert_eq!(writer.value(&Value::Float(0.1)), b"1e-1");
     }

@@ -77,7 +77,10 @@ impl Settings {
             ));
         }
         match self.options().charset {
-            ClientCharset::AsciiSafe | ClientCharset::Latin | ClientCharset::Dos => Ok(()),
+            ClientCharset::AsciiSafe
+            | ClientCharset::National
+            | ClientCharset::Latin
+            | ClientCharset::Dos => Ok(()),
             _ => Err(format!(
                 "the character set {text} is not supported: dump with --default-character-set=utf8mb4"
             )),
