@@ -50,6 +50,7 @@ pub async fn restore_beside(
     order: &Beside,
     progress: &Progress,
 ) -> Result<Restored> {
+    let order = &order.with_stored_names().await?;
     // What can be refused is refused before hours of fetching.
     let mut present = Table::all(&mut order.into.connect().await?)
         .await?
@@ -103,6 +104,18 @@ fn taken(table: &Table) -> BackupError {
 }
 
 impl Beside {
+    /// With `lower_case_table_names = 1`, servers list their schemas and tables in lower case.
+    async fn with_stored_names(&self) -> Result<Self> {
+        let (mut order, mut live) = (self.clone(), self.into.connect().await?);
+        if live.column("SELECT @@lower_case_table_names").await? == ["1"] {
+            let schemas = order.schemas.iter_mut().flat_map(|(from, to)| [from, to]);
+            for name in schemas.chain(&mut order.tables) {
+                *name = name.to_lowercase();
+            }
+        }
+        Ok(order)
+    }
+
     fn writes_into(&self, table: &Table) -> bool {
         self.schemas.iter().any(|(_, to)| *to == table.schema)
     }

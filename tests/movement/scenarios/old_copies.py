@@ -240,3 +240,13 @@ def a_restore_to_the_middle_of_a_switch_is_refused(stage: Stage) -> None:
     move.wait("switched")
     with fails("a move had closed"):
         cluster.vtctl("restore", "keyspace", name, f"--as={name}_then", f"--to={moment}")
+
+
+@scenario(161, own_cluster=(1, 2), my_cnf=("lower_case_table_names=1",))
+def a_keyspace_with_capitals_is_restored_where_servers_ignore_case(stage: Stage) -> None:
+    name = stage.keyspace(prefix="Shop")
+    stage.application(name).run("CREATE TABLE Item (id INT PRIMARY KEY)", "INSERT INTO Item VALUES (7)")
+    back_up(stage.cluster, MAIN)
+    moment = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S.%f")
+    stage.cluster.vtctl("restore", "keyspace", name, "--as=Earlier", f"--to={moment}")
+    equal(stage.admin().column("SELECT id FROM Earlier.Item"), [7], "the restored rows")
