@@ -26,6 +26,7 @@ mod output;
 mod password;
 mod pki;
 mod progress;
+mod router_tls;
 mod routers;
 mod statements;
 mod synonyms;

@@ -17,7 +17,10 @@ use crate::{
         cluster::{Cluster, HOST, MemberKind},
         login::Login,
     },
+    router_tls::{Obstacle, RouterTls},
 };
+
+mod tls;
 
 /// The password, where no file holds it.
 const PASSWORD_ENV: &str = "VT_PASSWORD";
@@ -33,6 +36,8 @@ pub struct LoginArguments {
     /// A MySQL option file with user, password, host and port in its [client] section
     #[arg(long, value_name = "FILE")]
     defaults_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: tls::RouterTlsArguments,
 }
 
 /// Who logs in, and where: at the router that is named, else at that of the file.
@@ -118,11 +123,21 @@ pub fn credentials(
     {
         login.password = password;
     }
+    login.tls = arguments.tls.resolve(global)?;
     Ok(login)
 }
 
+/// The login of a local cluster's user `app`, at its first router.
+pub fn of_local_cluster(cluster: &Cluster) -> anyhow::Result<Login> {
+    let ca = cluster.operator_tls().map(|it| vt_tls::files::read(&it.ca));
+    Ok(Login {
+        tls: RouterTls::Auto(ca.transpose()?),
+        ..read_client_file(&cluster.client_file())?
+    })
+}
+
 /// What a client file says, if it is nobody else's to read.
-pub fn read_client_file(path: &Path) -> anyhow::Result<Login> {
+fn read_client_file(path: &Path) -> anyhow::Result<Login> {
     let read = || format!("cannot read {}", path.display());
     let mode = fs::metadata(path).with_context(read)?.permissions().mode();
     if mode & 0o077 != 0 {
@@ -143,7 +158,7 @@ pub fn read_client_file(path: &Path) -> anyhow::Result<Login> {
 pub async fn connect(login: &Login, keyspace: &str, limit: Duration) -> anyhow::Result<Conn> {
     let options = login.options((!keyspace.is_empty()).then_some(keyspace));
     let address = format!("{}:{}", login.host, login.port);
-    let connected = tokio::time::timeout(limit, Conn::new(options)).await;
+    let connected = tokio::time::timeout(limit, Box::pin(login.tls.connect(&options))).await;
     match connected {
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(mysql_async::Error::Server(error))) => Err(Failure::new(
@@ -151,6 +166,9 @@ pub async fn connect(login: &Login, keyspace: &str, limit: Duration) -> anyhow::
             format!("the router at {address} refused the connection: {error}"),
         )
         .into()),
+        Ok(Err(error)) if let Some(obstacle) = Obstacle::of(&error) => {
+            Err(obstacle.refusal(&address).into())
+        }
         Ok(Err(error)) => Err(Failure::new(
             Kind::Unreachable,
             format!("cannot connect to a router at {address}: {error}"),
@@ -182,7 +200,7 @@ pub async fn local_router_serves(global: &Global, keyspace: &str) -> anyhow::Res
     let Some(cluster) = Cluster::load(&global.local_dir()?)? else {
         return Ok(true);
     };
-    let login = read_client_file(&cluster.client_file())?;
+    let login = of_local_cluster(&cluster)?;
     let asked = async {
         let mut connection = connect(&login, keyspace, CONNECT_TIMEOUT).await.ok()?;
         connection.query_drop("SELECT 1").await.ok()

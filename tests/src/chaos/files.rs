@@ -154,6 +154,7 @@ impl Files {
             port,
             user: user.to_owned(),
             password: self.password.clone(),
+            ..Login::default()
         }
     }
 

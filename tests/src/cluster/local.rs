@@ -314,6 +314,7 @@ impl LocalCluster {
             port: port(&address)?,
             user: "vt_app".to_owned(),
             password: password(&self.dir().join("config/credentials.toml"), "[app]")?,
+            ..Login::default()
         })
     }
 

@@ -333,6 +333,7 @@ mod tests {
             password: "secret".to_owned(),
             host: "127.0.0.1".to_owned(),
             port: 15306,
+            ..Login::default()
         };
         assert_eq!(Login::parse(&client_text(&cluster, "secret")), expected);
     }

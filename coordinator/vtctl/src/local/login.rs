@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 
+pub use crate::router_tls::RouterTls;
+
 /// A server that is there answers by then.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Sessions that a fault left behind have ended by then.
@@ -24,6 +26,7 @@ pub struct Login {
     pub password: String,
     pub host: String,
     pub port: u16,
+    pub tls: RouterTls,
 }
 
 impl Login {
@@ -51,7 +54,7 @@ impl Login {
         }
     }
 
-    /// Options for a connection with this login.
+    /// Options for a connection with this login, without its TLS.
     pub fn options(&self, database: Option<&str>) -> Opts {
         OptsBuilder::default()
             .ip_or_hostname(self.host.clone())
@@ -68,7 +71,8 @@ impl Login {
 
     /// Connects once.
     pub async fn connect_once(&self, database: Option<&str>) -> anyhow::Result<Conn> {
-        let connecting = Conn::new(self.options(database));
+        let options = self.options(database);
+        let connecting = Box::pin(self.tls.connect(&options));
         let connected = tokio::time::timeout(CONNECT_TIME_MAX, connecting).await;
         connected
             .context("timeout while connecting")?

@@ -13,7 +13,7 @@ use crate::{
         cluster::{Cluster, MemberKind},
         login::Login,
     },
-    login::{CONNECT_TIMEOUT, connect, read_client_file},
+    login::{CONNECT_TIMEOUT, connect, of_local_cluster},
     output,
     progress::Progress,
     writer::{self, Ledger, Writers},
@@ -88,7 +88,7 @@ impl Outcome {
 
 /// The cluster's login at each of its routers.
 pub fn routers(cluster: &Cluster) -> anyhow::Result<Vec<Login>> {
-    let login = read_client_file(&cluster.client_file())?;
+    let login = of_local_cluster(cluster)?;
     let routers = cluster.agents().filter_map(|agent| match agent.kind {
         MemberKind::Agent { router, .. } => Some(login.at_port(router)),
         MemberKind::Coordinator { .. } => None,
@@ -98,7 +98,7 @@ pub fn routers(cluster: &Cluster) -> anyhow::Result<Vec<Login>> {
 
 pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     let cluster = super::existing(&global.local_dir()?)?;
-    let login = read_client_file(&cluster.client_file())?;
+    let login = of_local_cluster(&cluster)?;
     let routers = routers(&cluster)?;
     let (keyspace, seconds) = (&arguments.keyspace, arguments.seconds);
     // For its sentence, where the keyspace is not there.

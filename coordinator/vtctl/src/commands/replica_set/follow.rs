@@ -127,6 +127,7 @@ async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Res
         password: password::read(&source, false)?,
         host,
         port,
+        ..Login::default()
     };
     let server = OldServer::ask(&login, !arguments.no_source_tls).await?;
     let mut databases = match (
