@@ -5,7 +5,6 @@ use std::{
     fs::{self, File},
     io::ErrorKind,
     net::{SocketAddr, TcpListener},
-    num::NonZeroU32,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
@@ -41,7 +40,7 @@ use vt_tls::{
 
 use self::{health::Health, inspection::Problems, line::Line};
 use crate::{
-    config::{self, Config, RouterLimits},
+    config::{self, Config},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
@@ -443,7 +442,8 @@ fn start_router(
     if let Some(version) = &section.server_version {
         routing.server_version.clone_from(version);
     }
-    limit(&mut routing, &section.limits);
+    section.limits.apply(&mut routing);
+    section.audit.apply(&mut routing);
     routing.read_wait = section.read_wait.unwrap_or(routing.read_wait);
     routing.slow_statement = section.slow_statement;
     routing.log_one_of = section.log_one_of;
@@ -462,26 +462,6 @@ fn start_router(
     })?;
     tracing::info!(listen = %handle.local_address(), "the router listens");
     Ok(Some(handle))
-}
-
-/// Puts the limits that an operator chose in place of the router's own.
-fn limit(routing: &mut vt_router::Config, chosen: &RouterLimits) {
-    let number =
-        |chosen: Option<NonZeroU32>, own: usize| chosen.map_or(own, |it| it.get() as usize);
-    let mebibytes = |chosen: Option<NonZeroU32>, own: usize| number(chosen, own >> 20) << 20;
-    routing.threads = number(chosen.threads, routing.threads);
-    routing.connections_max = number(chosen.clients_max, routing.connections_max);
-    routing.packet_length_max = mebibytes(chosen.packet_max_mb, routing.packet_length_max);
-    routing.memory_max = mebibytes(chosen.memory_max_mb, routing.memory_max);
-    routing.shipped_bytes_max = mebibytes(chosen.shipped_max_mb, routing.shipped_bytes_max);
-    let pool = &mut routing.pool;
-    if let Some(all) = chosen.server_connections_max {
-        pool.connections = (all.get() as usize).div_ceil(routing.threads);
-    }
-    pool.wait = chosen.server_connection_wait.unwrap_or(pool.wait);
-    pool.idle = chosen.server_connection_idle.unwrap_or(pool.idle);
-    pool.life = chosen.server_connection_life.unwrap_or(pool.life);
-    routing.hold.time = chosen.hold_time.unwrap_or(routing.hold.time);
 }
 
 fn server_tls(wanted: config::ServerTls, live: Option<&Live>) -> anyhow::Result<ServerTls> {

@@ -19,9 +19,10 @@ use vt_proto::{
 };
 use vt_tls::files::TlsFiles as ControlTls;
 
-pub use self::limits::RouterLimits;
 use self::section::{Section, endpoint, socket_address};
+pub use self::{audit::AuditConfig, limits::RouterLimits};
 
+mod audit;
 mod control;
 mod limits;
 mod section;
@@ -132,6 +133,7 @@ pub struct RouterConfig {
     /// What clients are told instead of the router's own word for the servers' version.
     pub server_version: Option<String>,
     pub limits: RouterLimits,
+    pub audit: AuditConfig,
     /// A client that takes nothing of its answer for so long is left. `None`: the router's default.
     pub client_write_time_max: Option<Duration>,
     /// How long a read waits on a replica for what its session wrote; zero: it does not. `None`: the router's default.
@@ -378,6 +380,7 @@ fn resolve_router(
     }
     let server_version = section.optional_as("server_version", server_version);
     let limits = RouterLimits::resolve(&mut section);
+    let audit = AuditConfig::resolve(&mut section);
     if let Some(users_file) = users_file.as_deref() {
         section.check_secret_file("users_file", users_file);
     }
@@ -395,6 +398,7 @@ fn resolve_router(
         is_tls_off,
         server_version,
         limits,
+        audit,
         client_write_time_max,
         cell,
         replica_lag_max,

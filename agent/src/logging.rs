@@ -1,9 +1,9 @@
 //! Structured logging to standard output, as text or JSON. Secrets have a type that never prints its value.
 
-use std::{panic, process};
+use std::{borrow::Cow, io, panic, process};
 
 use anyhow::Context;
-use tracing_subscriber::{EnvFilter, fmt::writer::MakeWriterExt as _};
+use tracing_subscriber::EnvFilter;
 use vt_proto::log_tail::LogTail;
 
 use crate::config::{LogConfig, LogFormat};
@@ -25,13 +25,47 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stdout.and(|| &TAIL))
+        .with_writer(|| Output)
         .with_ansi(false);
     let started = match config.format {
         LogFormat::Text => builder.try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
     started.map_err(|error| anyhow::anyhow!("logging cannot be started: {error}"))
+}
+
+/// Standard output and the tail. Each write is one whole event.
+struct Output;
+
+impl io::Write for Output {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let line = one_line(event);
+        (&TAIL).write_all(&line)?;
+        io::stdout().write_all(&line)?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+/// Names and statements of users appear in many events. None of them may begin a line that looks like another event.
+fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
+    let text = event.strip_suffix(b"\n").unwrap_or(event);
+    let is_unsafe = |byte: &u8| *byte < b' ' && *byte != b'\t';
+    if !text.iter().any(is_unsafe) {
+        return Cow::Borrowed(event);
+    }
+    let mut line = Vec::with_capacity(event.len());
+    for byte in text {
+        match is_unsafe(byte) {
+            true => line.extend(byte.escape_ascii()),
+            false => line.push(*byte),
+        }
+    }
+    line.push(b'\n');
+    Cow::Owned(line)
 }
 
 /// From now on every panic says what happened and aborts the process, in whatever thread or task it is: nobody goes on beside a
@@ -42,4 +76,15 @@ pub fn end_at_panics() {
         say(panic);
         process::abort();
     }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_one_line() {
+        assert_eq!(*one_line(b"a\nb\r\0c\n"), *b"a\\nb\\r\\x00c\n");
+        assert_eq!(*one_line(b"a b\n"), *b"a b\n");
+    }
 }

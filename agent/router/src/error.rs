@@ -328,6 +328,8 @@ pub enum RouterError {
     PacketsOutOfOrder,
     #[error("Malformed communication packet: {0}")]
     Malformed(&'static str),
+    #[error("vitrail: this address is in proxy_protocol_from, so it must send a PROXY header: {0}")]
+    ProxyHeader(&'static str),
     #[error("Too many connections")]
     TooManyConnections,
     #[error("vitrail: this router is shutting down; connect again")]
@@ -362,8 +364,8 @@ pub enum WorkflowError {
     InWorkflow(String),
     #[error("vitrail: online schema change: {0}")]
     Refused(String),
-    #[error("vitrail: this router has too many recordings running; end one of them")]
-    TooManyRecorders,
+    #[error("vitrail: this router has too many recordings running; {0}; end one of them")]
+    TooManyRecorders(&'static str),
 }
 
 impl WorkflowError {
@@ -373,7 +375,7 @@ impl WorkflowError {
             Self::SwitchedInTransaction(_) => DEADLOCK,
             Self::SwitchTooLong { .. } => NO_PRIMARY,
             Self::InWorkflow(_) => error_code::NOT_SUPPORTED_YET,
-            Self::Refused(_) | Self::TooManyRecorders => error_code::UNKNOWN_ERROR,
+            Self::Refused(_) | Self::TooManyRecorders(_) => error_code::UNKNOWN_ERROR,
         }
     }
 }
@@ -496,6 +498,7 @@ impl RouterError {
             Self::PacketTooLarge(_) | Self::ShardStatementTooLong(_) => NET_PACKET_TOO_LARGE,
             Self::PacketsOutOfOrder => error_code::PACKETS_OUT_OF_ORDER,
             Self::Malformed(_) => error_code::MALFORMED_PACKET,
+            Self::ProxyHeader(_) => error_code::HANDSHAKE_ERROR,
             Self::TooManyConnections => error_code::TOO_MANY_CONNECTIONS,
             Self::Draining => error_code::SERVER_SHUTDOWN,
         }

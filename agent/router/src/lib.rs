@@ -49,12 +49,14 @@ use crate::elsewhere::{Checker, Elsewhere};
 
 pub use self::backend::hold::HoldLimits;
 pub use self::observe::spans::Tracing;
+pub use self::observe::statement_log::audit::AuditSettings;
 pub use self::pool::PoolLimits;
 pub use self::pool::connection::Credentials;
 
 use self::backend::hold::Hold;
 use self::backend::reads::READ_WAIT_DEFAULT;
 use self::net::memory::Budget;
+use self::net::proxy::Network;
 use self::net::server_tls::ServerTls;
 use self::net::tls::Tls;
 use self::observe::digests::Digests;
@@ -63,6 +65,7 @@ use self::observe::processlist::Processlist;
 use self::observe::pulse::Pulses;
 use self::observe::recorder::Recorders;
 use self::observe::statement_log::Wanted;
+use self::observe::statement_log::audit::Audit;
 use self::pool::connection::Access;
 use self::state::variables::Defaults;
 use self::topology::Topology;
@@ -80,6 +83,8 @@ pub const MEMORY_MAX_DEFAULT: usize = 1 << 30;
 pub const SHIPPED_BYTES_MAX_DEFAULT: usize = 48 << 20;
 /// Version that clients are told, unless configured.
 pub const SERVER_VERSION_DEFAULT: &str = "8.4.0-vitrail";
+/// The planner calls itself for each level of a statement, up to its limits on nesting. Only the pages that are used take memory.
+const STACK_BYTES: usize = 32 << 20;
 /// How often a drain looks whether all sessions have ended, besides being told.
 const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 
@@ -126,6 +131,10 @@ pub struct Config {
     pub slow_statement: Option<Duration>,
     /// One of so many statements gets a line in the log; `None`: none does.
     pub log_one_of: Option<NonZeroU32>,
+    /// `None`: there is no audit log.
+    pub audit: Option<AuditSettings>,
+    /// The load balancers, whose connections begin with a PROXY header.
+    pub proxies: Vec<Network>,
     /// Which statements get a span; `None`: none does.
     pub tracing: Option<Tracing>,
     /// How the sessions of other routers are reached; `None`: there are none.
@@ -163,6 +172,8 @@ impl Config {
             read_wait: READ_WAIT_DEFAULT,
             slow_statement: None,
             log_one_of: None,
+            audit: None,
+            proxies: Vec::new(),
             tracing: None,
             elsewhere: None,
             archives: None,
@@ -201,6 +212,8 @@ pub(crate) struct Shared {
     reads: Defaults,
     keyspaces_by_sql: Option<ReplicaSetName>,
     logged: Wanted,
+    audit: Option<Arc<Audit>>,
+    proxies: Vec<Network>,
     tracing: Option<Tracing>,
     metrics: Metrics,
     phase: watch::Sender<Phase>,
@@ -231,6 +244,9 @@ impl Router {
         let metrics = Metrics::default();
         metrics.register(registry);
         let listeners = listener::listen(config.listen, config.threads.max(1))?;
+        let audit = config
+            .audit
+            .map(|it| Audit::start(it, metrics.audit_lines_dropped.clone()));
         let shared = Arc::new(Shared {
             topology,
             directory: Directory::new(config.users),
@@ -261,6 +277,8 @@ impl Router {
                 slow: config.slow_statement,
                 one_of: config.log_one_of,
             },
+            audit: audit.transpose()?.map(Arc::new),
+            proxies: config.proxies,
             tracing: config.tracing,
             metrics,
             phase: watch::Sender::new(Phase::Serving),
@@ -275,6 +293,13 @@ impl Router {
             next_session: AtomicU64::new(first_session()),
             session_ended: Notify::new(),
         });
+        Self::serve(shared, listeners)
+    }
+
+    fn serve(
+        shared: Arc<Shared>,
+        listeners: Vec<std::net::TcpListener>,
+    ) -> io::Result<RouterHandle> {
         let (checker, checks) = elsewhere::checking();
         let mut checks = Some(checks);
         let mut handle = RouterHandle {
@@ -286,7 +311,10 @@ impl Router {
         for (index, listener) in listeners.into_iter().enumerate() {
             let shared = Arc::clone(&handle.shared);
             let (name, checks) = (format!("router-{index}"), checks.take());
-            let thread = std::thread::Builder::new().name(name).spawn(move || {
+            let thread = std::thread::Builder::new()
+                .name(name)
+                .stack_size(STACK_BYTES);
+            let thread = thread.spawn(move || {
                 if let Err(error) = listener::run(listener, shared, checks) {
                     tracing::error!(%error, "a thread of the router stopped");
                 }
@@ -381,6 +409,9 @@ impl RouterHandle {
         .await;
         if !matches!(joined, Ok(true)) {
             tracing::error!("a thread of the router panicked");
+        }
+        if let Some(audit) = &self.shared.audit {
+            audit.flush().await;
         }
     }
 }

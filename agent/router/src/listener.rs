@@ -1,6 +1,6 @@
 //! The MySQL port: one thread and one listener per core. A session stays on the thread that accepted it.
 //!
-//! It never reads a packet.
+//! It never reads a MySQL packet.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,6 +19,7 @@ use super::Shared;
 use super::backend::Worker;
 use super::definitions::{self, Checks};
 use super::error::RouterError;
+use super::net::proxy::{NoHeader, read_header};
 use super::net::socket::{Channel, Socket};
 use super::observe::deadlocks;
 use super::observe::digests::ThreadDigests;
@@ -186,24 +187,51 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
     }
     let count = Count::of_one_more(shared);
     shared.metrics.client_connections_accepted.inc();
-    let id = shared.next_session.fetch_add(1, Ordering::Relaxed);
-    let client = Channel::new(Socket::Plain(stream));
     let is_too_many = shared.connections.load(Ordering::Relaxed) > shared.connections_max;
-    let session = Session::new(Rc::clone(worker), Arc::clone(shared), client, peer, id);
-    // Boxed before it is spawned: a task that moved the session into it would keep the room for a second one.
-    let served: Pin<Box<dyn Future<Output = End>>> = match is_too_many {
-        true => Box::pin(session.turn_away(RouterError::TooManyConnections)),
-        false => Box::pin(session.serve()),
-    };
+    let (worker, shared) = (Rc::clone(worker), Arc::clone(shared));
     tokio::task::spawn_local(async move {
+        // In boxes, so that the task keeps no room for what is over once the session runs.
+        let opened = Box::pin(open(worker, shared, (stream, peer), is_too_many)).await;
+        let Some((served, peer)) = opened else {
+            return;
+        };
         let end = served.await;
         drop(count);
         match end {
             End::Quit => {}
             End::Client(error) => tracing::debug!(%peer, %error, "a client's connection failed"),
-            End::Refused(error) => tracing::info!(%peer, %error, "a session was closed"),
+            // As a string, so that it is quoted: it can contain the name that the client sent.
+            End::Refused(error) => {
+                tracing::info!(%peer, error = error.to_string(), "a session was closed")
+            }
         }
     });
+}
+
+/// The session of a new connection, and its client's address. None: a load balancer has closed it without a word.
+async fn open(
+    worker: Rc<Worker>,
+    shared: Arc<Shared>,
+    (stream, mut peer): (TcpStream, SocketAddr),
+    is_too_many: bool,
+) -> Option<(Pin<Box<dyn Future<Output = End>>>, SocketAddr)> {
+    let mut client = Channel::new(Socket::Plain(stream));
+    let mut refusal = is_too_many.then_some(RouterError::TooManyConnections);
+    let mut proxy = None;
+    if shared.proxies.iter().any(|it| it.contains(peer.ip())) {
+        match read_header(&mut client).await {
+            Ok(named) => proxy = named.map(|it| std::mem::replace(&mut peer, it)),
+            Err(NoHeader::Gone) => return None,
+            Err(NoHeader::Wrong(why)) => refusal = Some(RouterError::ProxyHeader(why)),
+        }
+    }
+    let id = shared.next_session.fetch_add(1, Ordering::Relaxed);
+    let session = Session::new(worker, shared, client, (peer, proxy), id);
+    let served: Pin<Box<dyn Future<Output = End>>> = match refusal {
+        Some(error) => Box::pin(session.turn_away(error)),
+        None => Box::pin(session.serve()),
+    };
+    Some((served, peer))
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! Sockets to clients and servers: buffers and their memory budget, compression, TLS. It knows no SQL.
 
 pub mod memory;
+pub mod proxy;
 pub mod server_tls;
 pub mod socket;
 pub mod tls;

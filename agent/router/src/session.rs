@@ -4,6 +4,7 @@
 //! and runs statements, `transaction` handles transactions, and `stream` serves the binary log.
 
 mod altered;
+mod audit;
 mod handshake;
 mod incoming;
 mod information_schema;
@@ -35,6 +36,7 @@ use std::time::Instant;
 
 use vt_sql::Traits;
 use vt_wire::command::Command;
+use vt_wire::error_code::ErrorCode;
 use vt_wire::packet::{self, HEADER_LENGTH};
 use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
@@ -101,6 +103,10 @@ pub struct Session {
     /// The open transaction, while any session has a recorder.
     recorded: Option<Box<Recorded>>,
     recorder: Option<Box<Recorder>>,
+    /// None: the router has no audit log.
+    trail: Option<Box<audit::Trail>>,
+    /// The error that the running command was answered with, for the audit log.
+    answered_error: Option<ErrorCode>,
 }
 
 impl Session {
@@ -109,12 +115,13 @@ impl Session {
         worker: Rc<Worker>,
         shared: Arc<Shared>,
         client: Channel,
-        peer: SocketAddr,
+        (peer, proxy): (SocketAddr, Option<SocketAddr>),
         id: u64,
     ) -> Self {
         // Java drivers read the number as signed, and would send KILL a negative one.
         let listed = shared.processlist.enter(id as u32 & (u32::MAX >> 1), peer);
         let memory = shared.memory.share();
+        let trail = shared.audit.clone().map(|it| audit::Trail::new(it, proxy));
         Self {
             worker,
             shared,
@@ -135,6 +142,8 @@ impl Session {
             before_switch: None,
             recorded: None,
             recorder: None,
+            trail: trail.map(Box::new),
+            answered_error: None,
         }
     }
 
@@ -174,6 +183,9 @@ impl Session {
         if self.shared.recorders.is_active() {
             self.record_command(incoming);
         }
+        if self.trail.is_some() {
+            self.audit_command(incoming);
+        }
         let result = loop {
             let result = pin!(self.dispatch(incoming)).await;
             match (result, self.unsent.take()) {
@@ -188,6 +200,9 @@ impl Session {
                     .roll_back_victim(&self.worker, &mut self.state),
             )
             .await;
+        }
+        if self.trail.is_some() {
+            self.audit_end(&result);
         }
         self.end_command();
         result
@@ -412,7 +427,10 @@ impl Session {
         }
         give_back(request.wire);
         match result {
-            Ok(_) => Ok(()),
+            Ok(summary) => {
+                self.answered_error = summary.error;
+                Ok(())
+            }
             // What was to be rolled back is gone: that is what the client asked for.
             Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
                 self.reply_ok(sequence).await
@@ -541,14 +559,6 @@ impl Session {
         self.state.reset();
         self.context.diagnostics = None;
         self.recounts = true;
-    }
-}
-
-impl Session {
-    /// Refuses a client before the handshake.
-    pub async fn turn_away(mut self, error: RouterError) -> End {
-        self.count_error(&error);
-        self.refuse(error, 0).await
     }
 }
 

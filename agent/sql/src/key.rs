@@ -1,8 +1,10 @@
 //! Computes the literal-free form of a statement, which is the key for plan caches and digests. Two statements with the
 //! same key differ only in constants, comments and whitespace. The key is never sent to a server.
 
+use crate::classify::statements;
 use crate::lexer::Lexer;
 use crate::options::LexOptions;
+use crate::statement::{Kind, Statement};
 use crate::token::{Token, TokenKind};
 
 /// Writes the key of `sql` behind what `key` already holds.
@@ -20,6 +22,49 @@ pub fn append_key(sql: &[u8], options: &LexOptions, key: &mut Vec<u8>) {
     for token in Lexer::new(sql, options) {
         writer.token(token, token.span.of(sql));
     }
+}
+
+/// The key of `sql` for a log: also without optimizer hints, which can hold literals, and without whatever may be a
+/// password. It ends in `...` where it is cut off, at about `length_max` bytes.
+pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
+    // A password may be written like a name: in double quotes under ANSI_QUOTES, or by mistake.
+    let may_have_password = std::cell::LazyCell::new(|| {
+        let has_password = |it: Statement| {
+            matches!(
+                it.kind,
+                Kind::Account | Kind::Administration | Kind::Other | Kind::Set(_)
+            )
+        };
+        statements(sql, options).any(has_password)
+    });
+    let mut key = Vec::new();
+    let mut writer = Writer {
+        start: 0,
+        key: &mut key,
+        last_is_word: false,
+        last_is_text: false,
+    };
+    let mut is_cut = false;
+    for token in Lexer::new(sql, options).filter(|it| it.kind != TokenKind::OptimizerHint) {
+        let text = token.span.of(sql);
+        writer.token(token, &text[..text.len().min(length_max)]);
+        let ends_with = |end: &[u8]| {
+            let start = text.len().checked_sub(end.len());
+            start.is_some_and(|it| text[it..].eq_ignore_ascii_case(end))
+        };
+        let precedes_password = token.kind == TokenKind::Word
+            && (ends_with(b"identified") || ends_with(b"password"))
+            && *may_have_password;
+        // What follows an unclear token may be inside a string for the server.
+        is_cut =
+            precedes_password || token.kind == TokenKind::Unclear || writer.key.len() > length_max;
+        if is_cut {
+            break;
+        }
+    }
+    key.truncate(length_max);
+    let end = if is_cut { "..." } else { "" };
+    String::from_utf8_lossy(&key).into_owned() + end
 }
 
 struct Writer<'k> {
@@ -92,6 +137,35 @@ impl Writer<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redacted_statement_has_no_password() {
+        let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
+        for (sql, expected) in [
+            (
+                "CREATE USER a IDENTIFIED BY \"secret\"",
+                "CREATE USER a IDENTIFIED...",
+            ),
+            ("DO 1; SET PASSWORD = secret", "DO ?;SET PASSWORD..."),
+            (
+                "CHANGE MASTER TO MASTER_PASSWORD = secret",
+                "CHANGE MASTER TO MASTER_PASSWORD...",
+            ),
+            (
+                "UPDATE u SET password = 'secret', a = 1",
+                "UPDATE u SET password=?,a=?",
+            ),
+            (
+                "SELECT /*+ SET_VAR(a = 'secret') */ a -- secret",
+                "SELECT a",
+            ),
+            ("SELECT $$secret$$", "SELECT..."),
+            ("SELECT 'secret", "SELECT ?"),
+        ] {
+            assert_eq!(redact(sql.as_bytes(), &ansi, 100), expected);
+        }
+        assert_eq!(redact(b"SELECT abcdefghijklm", &ansi, 10), "SELECT abc...");
+    }
 
     #[test]
     fn what_stood_there_before_is_no_part_of_a_list() {

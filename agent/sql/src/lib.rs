@@ -33,6 +33,7 @@
 //!   MySQL's error code, SQLSTATE and message.
 //! - [`check_change`] checks whether the statements of a schema change may run.
 //! - [`append_key`] writes the literal-free key of a statement for plan caches and digests.
+//! - [`redact`] writes a statement for a log, without literals or passwords.
 //! - [`mask`] replaces the values of a statement by stand-ins, for recordings.
 //! - [`find_traceparent`] finds the trace that a client names in a comment.
 //! - [`summarize`] describes a statement in a few words.
@@ -73,7 +74,7 @@ pub mod value;
 pub use change::{ChangeError, ChangeReason, check_change};
 pub use classify::{classify, statements};
 pub use engine::{WAS_MYISAM, with_innodb};
-pub use key::append_key;
+pub use key::{append_key, redact};
 pub use lexer::Lexer;
 pub use mask::mask;
 pub use options::{ClientCharset, LexOptions};

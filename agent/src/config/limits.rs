@@ -44,4 +44,24 @@ impl RouterLimits {
             hold_time: section.milliseconds("hold_time_ms"),
         }
     }
+
+    /// Puts the limits that an operator chose in place of the router's own.
+    pub(crate) fn apply(&self, routing: &mut vt_router::Config) {
+        let number =
+            |chosen: Option<NonZeroU32>, own: usize| chosen.map_or(own, |it| it.get() as usize);
+        let mebibytes = |chosen: Option<NonZeroU32>, own: usize| number(chosen, own >> 20) << 20;
+        routing.threads = number(self.threads, routing.threads);
+        routing.connections_max = number(self.clients_max, routing.connections_max);
+        routing.packet_length_max = mebibytes(self.packet_max_mb, routing.packet_length_max);
+        routing.memory_max = mebibytes(self.memory_max_mb, routing.memory_max);
+        routing.shipped_bytes_max = mebibytes(self.shipped_max_mb, routing.shipped_bytes_max);
+        let pool = &mut routing.pool;
+        if let Some(all) = self.server_connections_max {
+            pool.connections = (all.get() as usize).div_ceil(routing.threads);
+        }
+        pool.wait = self.server_connection_wait.unwrap_or(pool.wait);
+        pool.idle = self.server_connection_idle.unwrap_or(pool.idle);
+        pool.life = self.server_connection_life.unwrap_or(pool.life);
+        routing.hold.time = self.hold_time.unwrap_or(routing.hold.time);
+    }
 }

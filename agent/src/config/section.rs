@@ -187,6 +187,27 @@ impl Section {
         endpoints
     }
 
+    /// A list of strings, each parsed; empty where it is missing.
+    pub(super) fn list<T>(
+        &mut self,
+        key: &str,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> Vec<T> {
+        let no_list = || "must be a list of strings".to_owned();
+        let parsed = match self.table.remove(key) {
+            None => Ok(Vec::new()),
+            Some(toml::Value::Array(items)) => items
+                .iter()
+                .map(|item| parse(item.as_str().ok_or_else(no_list)?))
+                .collect(),
+            Some(_) => Err(no_list()),
+        };
+        parsed.unwrap_or_else(|error| {
+            self.wrong(key, &error);
+            Vec::new()
+        })
+    }
+
     pub(super) fn section(&mut self, name: &str) -> Option<Section> {
         match self.table.remove(name)? {
             toml::Value::Table(table) => Some(Section::new(&self.file, name, table)),

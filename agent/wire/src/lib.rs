@@ -17,6 +17,7 @@ pub mod joiner;
 pub mod login;
 pub mod packet;
 pub mod prepared;
+pub mod proxy;
 pub mod reader;
 pub mod response;
 pub mod result_set;

@@ -117,6 +117,7 @@ pub struct Metrics {
     pub plans_reused: Counter,
     atomic_commits: Family<CommitLabels, Counter>,
     pub deadlocks: Counter,
+    pub audit_lines_dropped: Counter,
     /// The errors that the cluster has caused, by the current database of the session. For the console, not for Prometheus.
     failures: Arc<Mutex<BTreeMap<String, u64>>>,
     started: Instant,
@@ -169,6 +170,7 @@ impl Default for Metrics {
             plans_reused: Counter::default(),
             atomic_commits,
             deadlocks: Counter::default(),
+            audit_lines_dropped: Counter::default(),
             failures: Arc::default(),
             started: Instant::now(),
             by_kind,
@@ -197,6 +199,11 @@ impl Metrics {
             self.plans_reused.clone(),
         );
         self.register_transactions(registry);
+        registry.register(
+            "audit_lines_dropped",
+            "Lines of the SQL audit log that were dropped because its queue was full",
+            self.audit_lines_dropped.clone(),
+        );
         registry.register("queries", "Statements by kind", self.queries.clone());
         registry.register(
             "errors",

@@ -8,7 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use vt_planner::vitess::Rows;
 use vt_sql::{LexOptions, mask, statements};
 
-pub const RECORDERS_MAX: usize = 8;
+const RECORDERS_MAX: usize = 8;
+/// Of all users who are not administrators, so that an operator can always record.
+const OF_USERS_MAX: usize = 6;
+/// One of them may be left over from a connection that broke.
+const OF_ONE_USER_MAX: usize = 2;
 /// Further transactions are skipped until the next read. That bounds the CPU time of a read too.
 const BUFFER_BYTES_MAX: usize = 512 << 10;
 /// A larger transaction is skipped.
@@ -81,16 +85,21 @@ impl Recorders {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// None: there are too many.
+    /// `user` is None for an administrator. Fails with the limit that is reached.
     pub fn start(
         self: &Arc<Self>,
         session: u64,
         keyspace: &str,
         user: Option<&str>,
-    ) -> Option<Recorder> {
+    ) -> Result<Recorder, &'static str> {
         let mut entries = self.lock();
+        let owners = || entries.iter().filter_map(|it| it.user.as_deref());
         if entries.len() >= RECORDERS_MAX {
-            return None;
+            return Err("it allows 8");
+        } else if owners().filter(|it| Some(*it) == user).count() >= OF_ONE_USER_MAX {
+            return Err("a user who is not an administrator may have 2");
+        } else if user.is_some() && owners().count() >= OF_USERS_MAX {
+            return Err("users who are not administrators may have 6 together");
         }
         entries.push(Entry {
             session,
@@ -99,7 +108,7 @@ impl Recorders {
             buffer: Buffer::default(),
         });
         self.count.store(entries.len(), Ordering::Relaxed);
-        Some(Recorder {
+        Ok(Recorder {
             all: Arc::clone(self),
             session,
             key: RandomState::new(),
@@ -197,9 +206,26 @@ mod tests {
     }
 
     #[test]
+    fn users_leave_recorders_to_each_other_and_to_administrators() {
+        let all = Arc::new(Recorders::default());
+        let (mut held, mut sessions) = (Vec::new(), 0..);
+        let users = [Some("a"), Some("b"), Some("c"), Some("d"), None];
+        let counts = users.map(|user| {
+            let before = held.len();
+            let started = sessions
+                .by_ref()
+                .take(10)
+                .map(|it| all.start(it, "shop", user));
+            held.extend(started.flatten());
+            held.len() - before
+        });
+        assert_eq!(counts, [2, 2, 2, 0, 2]);
+    }
+
+    #[test]
     fn memory_is_bounded_and_skipped_transactions_are_counted() {
         let all = Arc::new(Recorders::default());
-        let recorders = Vec::from_iter((0..20).filter_map(|it| all.start(it, "shop", None)));
+        let recorders = Vec::from_iter((0..20).filter_map(|it| all.start(it, "shop", None).ok()));
         assert_eq!(recorders.len(), RECORDERS_MAX);
         for kib in [300, 200, 200, 200, 200] {
             all.add(Some("shop"), "ann", &transaction(&"a".repeat(kib << 10)));

@@ -1,6 +1,7 @@
 //! Decides which statements are logged (slow ones, and one in every N), and limits the number of log lines.
-//!
-//! It never sees the SQL.
+//! [`audit`] has the lines that may be neither sampled nor limited.
+
+pub mod audit;
 
 use std::cell::Cell;
 use std::num::NonZeroU32;

@@ -95,10 +95,21 @@ impl Plugin {
 
 impl Session {
     pub(super) async fn shake_hands(&mut self) -> Result<(), End> {
-        match timeout(HANDSHAKE_TIME_MAX, self.shake_hands_unbounded()).await {
+        let result = match timeout(HANDSHAKE_TIME_MAX, self.shake_hands_unbounded()).await {
             Ok(result) => result,
             Err(_) => Err(End::Client(io::ErrorKind::TimedOut.into())),
-        }
+        };
+        self.audit_login(&result);
+        result
+    }
+
+    /// Refuses a client before the handshake.
+    pub async fn turn_away(mut self, error: RouterError) -> End {
+        self.count_error(&error);
+        self.audit_claim(b"", b"");
+        let result = Err(self.refuse(error, 0).await);
+        self.audit_login(&result);
+        result.err().unwrap_or(End::Quit)
     }
 
     async fn shake_hands_unbounded(&mut self) -> Result<(), End> {
@@ -119,6 +130,7 @@ impl Session {
         self.send(&greeting.encode(), 0).await?;
         let (mut response, sequence) = self.read_response(offered).await?;
         self.take_database_from_name(&mut response);
+        self.audit_claim(&response.user, &response.database);
         let claim = Claim {
             user: response.user,
             auth_plugin: if response.auth_plugin.is_empty() {
@@ -176,7 +188,10 @@ impl Session {
         loop {
             let (payload, sequence) = self.read_handshake_packet().await?;
             match parse_client_first(&payload, offered) {
-                Ok(ClientFirst::Response(_)) if self.shared.is_tls_required && !is_protected => {
+                Ok(ClientFirst::Response(response))
+                    if self.shared.is_tls_required && !is_protected =>
+                {
+                    self.audit_claim(&response.user, &response.database);
                     return Err(self.refuse(RouterError::TlsRequired, sequence).await);
                 }
                 Ok(ClientFirst::Response(response)) => return Ok((*response, sequence)),
@@ -334,6 +349,7 @@ impl Session {
             Ok(change) => change,
             Err(error) => return Err(self.refuse(error.into(), sequence).await),
         };
+        self.audit_claim(&change.user, &change.database);
         self.reset();
         self.state.account = None;
         self.state.database = None;

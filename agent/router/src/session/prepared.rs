@@ -36,7 +36,7 @@ const TYPES_LENGTH_MAX: usize = 1 << 20;
 /// Length of the command byte in front of the text.
 const COMMAND_LENGTH: usize = 1;
 /// Where the text begins in the packets of a COM_STMT_PREPARE.
-const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + COMMAND_LENGTH;
+pub(super) const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + COMMAND_LENGTH;
 
 /// Where the session is while a statement runs that was prepared in another database.
 struct Elsewhere {
@@ -95,6 +95,7 @@ impl Session {
         self.context.diagnostics = diagnostics;
         self.transaction.set_last_target(target);
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
+            self.answered_error = result.as_ref().ok().and_then(|it| it.error);
             self.state.statements.remove(&id);
         }
         if let Err(failure) = result {

@@ -55,13 +55,16 @@ impl Session {
             .as_ref()
             .ok_or(RouterError::NoDatabase)?;
         let user = (!self.is_administrator()).then_some(self.state.user.as_str());
-        if self.recorder.is_none() {
-            let recorders = &self.shared.recorders;
-            self.recorder = recorders
-                .start(self.state.id, keyspace.name(), user)
-                .map(Box::new);
-        }
-        let recorder = self.recorder.as_ref();
-        Ok(recorder.ok_or(WorkflowError::TooManyRecorders)?.read())
+        let recorder = match self.recorder.take() {
+            Some(recorder) => recorder,
+            None => {
+                let started = self
+                    .shared
+                    .recorders
+                    .start(self.state.id, keyspace.name(), user);
+                Box::new(started.map_err(WorkflowError::TooManyRecorders)?)
+            }
+        };
+        Ok(self.recorder.insert(recorder).read())
     }
 }

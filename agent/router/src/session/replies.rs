@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use vt_wire::error_code;
 use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
+use vt_wire::response::ERR_BYTE;
 
 use super::{End, Session};
 use crate::backend::diagnostics::Diagnostics;
@@ -19,7 +20,11 @@ const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Session {
+    /// `wire` begins with a packet.
     pub(super) async fn write(&mut self, wire: &[u8]) -> io::Result<()> {
+        if let Some(&[ERR_BYTE, low, high, ..]) = wire.get(HEADER_LENGTH..) {
+            self.answered_error = Some(u16::from_le_bytes([low, high]));
+        }
         let limit = self.shared.client_write_time_max;
         write_within(&mut self.client, &self.state.process, limit, wire).await
     }
@@ -44,6 +49,7 @@ impl Session {
             return Err(End::Refused(error.clone()));
         }
         self.count_error(error);
+        self.audit_error(error);
         let mut wire = Vec::new();
         let is_interrupted = error.code() == error_code::QUERY_INTERRUPTED;
         let restated = match self.state.process.expired() {

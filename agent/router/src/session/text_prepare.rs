@@ -42,6 +42,7 @@ impl Session {
             return Ok(());
         };
         let text = Box::pin(self.variable(name)).await?;
+        self.audit_prepared_variable((&analysis.first, sql), &text);
         let inner = classify(&text, &self.state.lex);
         plan_of(&inner)?;
         let names = inner.schemas.iter().map(|name| name.name_of(&text));

@@ -9,6 +9,7 @@ mod server;
 
 mod accounts;
 mod attributes;
+mod audit;
 mod bypasses;
 mod certificates;
 mod compression;

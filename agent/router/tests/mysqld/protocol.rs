@@ -255,7 +255,7 @@ async fn definitions_of_columns_are_off_for_one_session() {
 }
 
 #[tokio::test]
-async fn tls() {
+async fn tls_and_the_audit_log() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.tls = Some(server.tls(None));
@@ -277,6 +277,7 @@ async fn tls() {
         .await
         .unwrap();
     assert_eq!(back, Some(large));
+    crate::audit::check(&server).await;
 }
 
 /// With several statements in one text allowed, other connections serve the session.

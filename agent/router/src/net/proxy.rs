@@ -1,0 +1,119 @@
+//! Which peers are load balancers that send a PROXY header, and the reading of that header.
+//!
+//! Such a peer must send one. If the header were optional, a client behind a load balancer that sends none could name
+//! any address itself.
+
+use std::net::{IpAddr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_wire::proxy::{LENGTH_MAX, parse};
+
+use super::socket::Channel;
+
+/// A load balancer sends the header with its first packet.
+const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// An address, or a range such as `10.1.0.0/16`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Network {
+    /// As an IPv6 address, into which IPv4 addresses are mapped.
+    first: u128,
+    mask: u128,
+}
+
+fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+impl Network {
+    #[must_use]
+    pub fn contains(&self, address: IpAddr) -> bool {
+        bits(address) & self.mask == self.first
+    }
+}
+
+impl FromStr for Network {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || format!("'{text}' is not an IP address or a network such as 10.1.0.0/16");
+        let (address, prefix) = match text.split_once('/') {
+            Some((address, prefix)) => (address, Some(prefix.parse().map_err(|_| wrong())?)),
+            None => (text, None),
+        };
+        let address: IpAddr = address.parse().map_err(|_| wrong())?;
+        let width: u32 = if address.is_ipv4() { 32 } else { 128 };
+        let free = width
+            .checked_sub(prefix.unwrap_or(width))
+            .ok_or_else(wrong)?;
+        if free == width {
+            return Err(format!(
+                "'{text}' would let every client claim any address: name only the load balancers"
+            ));
+        }
+        let (first, mask) = (bits(address), u128::MAX << free);
+        match first & !mask {
+            0 => Ok(Self { first, mask }),
+            _ => Err(format!(
+                "'{text}' is not the first address of its network: leave out the prefix length to name one host"
+            )),
+        }
+    }
+}
+
+/// Why a load balancer's connection has no session.
+#[derive(Debug)]
+pub enum NoHeader {
+    /// It has closed the connection, as a simple health check does.
+    Gone,
+    Wrong(&'static str),
+}
+
+/// Reads the header and nothing behind it, and returns the client that it names.
+pub async fn read_header(channel: &mut Channel) -> Result<Option<SocketAddr>, NoHeader> {
+    let reading = async {
+        loop {
+            if let Some(header) = parse(channel.input()).map_err(|it| NoHeader::Wrong(it.0))? {
+                channel.consume(header.length);
+                return Ok(header.client);
+            }
+            // Clients wait for the greeting, so no TLS handshake can follow yet.
+            if !matches!(channel.fill_at_most(LENGTH_MAX).await, Ok(1..)) {
+                return Err(NoHeader::Gone);
+            }
+        }
+    };
+    let read = timeout(HEADER_TIME_MAX, reading).await;
+    read.unwrap_or(Err(NoHeader::Wrong("none came within 5 s")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_contains_only_its_addresses() {
+        for (network, address, expected) in [
+            ("10.0.0.5", "10.0.0.5", true),
+            ("10.0.0.5", "10.0.0.6", false),
+            ("10.1.0.0/16", "10.1.255.3", true),
+            ("10.1.0.0/16", "::ffff:10.1.0.1", true),
+            ("10.1.0.0/16", "10.2.0.0", false),
+            ("10.1.0.0/16", "::10.1.0.1", false),
+            ("fd00::/8", "fd12::1", true),
+            ("fd00::/8", "127.0.0.1", false),
+        ] {
+            let found = network.parse::<Network>().unwrap();
+            let found = found.contains(address.parse().unwrap());
+            assert_eq!(found, expected, "{address} in {network}");
+        }
+        for wrong in ["", "lb1", "10.0.0.0/33", "10.0.0.5/8", "0.0.0.0/0", "::/0"] {
+            assert!(wrong.parse::<Network>().is_err(), "{wrong}");
+        }
+    }
+}
