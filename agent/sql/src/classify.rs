@@ -84,3 +84,16 @@ fn empty(sql: &[u8], mut cursor: Cursor<'_>) -> Statement {
         rest,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_statement_keeps_its_version_comment() {
+        let sql = b"DO 1; /*!50000 SELECT 2 */* 3; DROP TABLE t; -- */";
+        let options = LexOptions::default();
+        let kinds = Vec::from_iter(statements(sql, &options).map(|it| it.kind));
+        assert_eq!(kinds, [Kind::Do, Kind::Select, Kind::Ddl]);
+    }
+}

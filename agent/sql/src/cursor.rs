@@ -57,12 +57,15 @@ impl<'a> Cursor<'a> {
         span.of(self.sql)
     }
 
-    /// Where the next statement begins, behind a semicolon.
+    /// Where the next statement begins, behind a semicolon. A version comment around it belongs to it: without the
+    /// comment's start, its end would be read as `*` and `/`, and `*/*` as the start of a comment that hides what follows.
     pub fn rest(&mut self) -> Option<usize> {
         let mut ahead = self.clone();
         let next = ahead.next();
         self.passed = ahead.passed;
-        next.map(|item| item.span.start)
+        let is_start = |kind: TokenKind| kind == TokenKind::VersionCommentOpen || !kind.is_trivia();
+        let first = next.and_then(|_| self.lexer.clone().find(|it| is_start(it.kind)));
+        first.map(|token| token.span.start)
     }
 
     #[inline]
