@@ -162,6 +162,7 @@ impl CatalogCache {
             left_out: Vec::new(),
             chosen: None,
             shipped_bytes_max: SHIPPED_BYTES_MAX,
+            memory: None,
             sequences: Rc::clone(&self.sequences),
             raised: Vec::new(),
             is_explained: false,
@@ -496,6 +497,8 @@ pub struct StatementCatalog {
     /// The shards of its own keyspace that the session's database names.
     pub chosen: Option<Range<usize>>,
     pub shipped_bytes_max: usize,
+    /// What its plan holds of the router's memory.
+    pub memory: Option<RefCell<crate::net::memory::Share>>,
     sequences: Rc<Counters>,
     /// The sequences that were raised for this statement, and above which ids.
     pub raised: Vec<(Sequence, u64)>,

@@ -12,17 +12,22 @@ use crate::token::{Span, Token, TokenKind, string_value};
 ///
 /// 0, the empty string, and numbers that are syntax (in LIMIT, ORDER BY 2, DECIMAL(10, 2)) are kept.
 pub fn mask(sql: &[u8], options: &LexOptions, hash: &dyn Fn(&[u8]) -> u64) -> String {
-    let syntax = syntax_spans(sql, options);
+    let mut syntax = syntax_spans(sql, options);
+    syntax.sort_unstable();
+    let (mut syntax, mut syntax_end) = (syntax.into_iter().peekable(), 0);
     let mut masked = Vec::with_capacity(sql.len());
     for token in Lexer::new(sql, options) {
         let text = token.span.of(sql);
+        while let Some(span) = syntax.next_if(|it| it.start <= token.span.start) {
+            syntax_end = span.end.max(syntax_end);
+        }
         match token.kind {
             // What follows may be inside a string for the server.
             TokenKind::Unclear => break,
             kind if kind.is_trivia() && masked.last().is_none_or(|it| *it == b' ') => {}
             kind if kind.is_trivia() => masked.push(b' '),
             TokenKind::QuotedName => masked.extend(quoted(&token.span.name_of(sql))),
-            TokenKind::Number if syntax.iter().any(|it| it.contains(token.span)) => {
+            TokenKind::Number if token.span.end <= syntax_end => {
                 masked.extend(text);
             }
             TokenKind::Number | TokenKind::Text | TokenKind::Hex | TokenKind::Bit => {

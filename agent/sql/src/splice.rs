@@ -113,14 +113,20 @@ impl Splices {
         let mut inside: Vec<_> = inside.collect();
         // What is put in comes first, then the longest of what is replaced: the others lie inside of it.
         inside.sort_by_key(|(span, _)| (span.start, span.end > span.start, Reverse(span.end)));
+        let (mut at, mut length) = (part.start, 0);
+        inside.retain(|(span, with)| {
+            let is_outermost = span.start >= at;
+            if is_outermost {
+                length += span.start - at + with.bytes.len();
+                at = span.end;
+            }
+            is_outermost
+        });
         let mut text = Text::default();
-        text.bytes.reserve(part.end - part.start + 64);
+        // Exactly, because each shard's part of a large INSERT is much shorter than the whole.
+        text.bytes.reserve(length + part.end - at);
         let mut at = part.start;
         for (span, with) in inside {
-            if span.start < at {
-                // Inside of what was replaced already.
-                continue;
-            }
             text.push(&sql[at..span.start]);
             text.append(with);
             at = span.end;

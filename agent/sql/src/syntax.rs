@@ -44,6 +44,11 @@ pub const NESTING_MAX: usize = 100;
 /// Nodes on the way from the root to a leaf, so that trees can be walked by functions that call themselves.
 pub const HEIGHT_MAX: usize = 500;
 
+/// Words, values and signs. The tree and the tokens take about 30 bytes for each.
+pub const TOKENS_MAX: usize = 16_000_000;
+/// Larger statements grow their arrays as they need: their length says little, because one literal may fill it.
+const RESERVED_MAX: usize = 4_096;
+
 /// Tables in one FROM: what MySQL allows, parentheses counted.
 pub const TABLES_MAX: usize = 61;
 

@@ -85,6 +85,8 @@ traits! {
     STATUS = 36 "status",
     /// It names the user variable by which a replica says that it acknowledges writes
     ACKER_VARIABLE = 47 "acker_variable",
+    /// It has too many assignments or names of schemas, so not all of them are listed.
+    TOO_LARGE = 48 "too_large",
 }
 
 impl Traits {

@@ -10,6 +10,12 @@ const FORMAT: u32 = 1;
 const EXAMPLES_MAX: usize = 32;
 /// Beyond half of this, a group gets no further examples. Beyond all of it, no group is added.
 const BYTES_MAX: usize = 64 << 20;
+/// What a statement counts for besides its text, which keeps a recording of short ones below `VALUES_MAX`.
+const OVERHEAD: usize = 16;
+/// In a file that is read. Each takes up to 150 bytes of memory, however short it is.
+const VALUES_MAX: usize = 8_000_000;
+/// A router records no transaction of more than 256 KiB, and stand-ins are at most ten times as long as their values.
+const STATEMENT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {
@@ -42,12 +48,34 @@ pub fn digest(sql: &str) -> String {
     String::from_utf8_lossy(&key).into_owned()
 }
 
+/// About how many values a JSON text has, without reading them into memory.
+fn count_values(text: &str) -> usize {
+    let (mut count, mut is_in_string, mut bytes) = (0, false, text.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => drop(bytes.next()),
+            b',' | b'[' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 impl Recording {
+    /// Well above what a recorder writes.
+    pub const FILE_BYTES_MAX: usize = 256 << 20;
+
     /// Fails with what is wrong with the text.
     pub fn parse(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Head {
             format: u32,
+        }
+        if count_values(text) > VALUES_MAX {
+            return Err(format!(
+                "it has more than {VALUES_MAX} statements and transactions"
+            ));
         }
         let damaged = |error: serde_json::Error| format!("it is not a recording: {error}");
         let Head { format } = serde_json::from_str(text).map_err(damaged)?;
@@ -57,6 +85,19 @@ impl Recording {
             ));
         }
         let recording: Self = serde_json::from_str(text).map_err(damaged)?;
+        let is_long = |it: &Group| {
+            it.examples
+                .iter()
+                .flatten()
+                .any(|it| it.len() > STATEMENT_BYTES_MAX)
+        };
+        if let Some(at) = recording.groups.iter().position(is_long) {
+            let mib = STATEMENT_BYTES_MAX >> 20;
+            return Err(format!(
+                "its group {} has a statement of more than {mib} MiB",
+                at + 1
+            ));
+        }
         match recording
             .groups
             .iter()
@@ -89,7 +130,7 @@ impl Recorder {
     }
 
     pub fn add(&mut self, statements: Vec<String>) {
-        let size = |example: &[String]| example.iter().map(String::len).sum::<usize>();
+        let size = |example: &[String]| example.iter().map(|it| it.len() + OVERHEAD).sum::<usize>();
         let key = statements.iter().map(|it| digest(it)).collect();
         let groups = &mut self.recording.groups;
         let Some(group) = self.by_statements.get(&key).map(|at| &mut groups[*at]) else {
@@ -148,10 +189,19 @@ mod tests {
             ("", "not a recording"),
             (r#"{"format": 2}"#, "format 2"),
             (empty, "group 1"),
+            (&"[".repeat(100_000), "not a recording"),
+            (&"[".repeat(VALUES_MAX + 1), "more than 8000000 statements"),
+            (
+                &empty.replace(
+                    "[]",
+                    &format!("[[\"{}\"]]", "a".repeat(STATEMENT_BYTES_MAX + 1)),
+                ),
+                "more than 4 MiB",
+            ),
         ] {
             assert!(
                 Recording::parse(text).unwrap_err().contains(words),
-                "{text}"
+                "{text:.100}"
             );
         }
     }

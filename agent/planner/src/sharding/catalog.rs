@@ -13,7 +13,10 @@ use self::column::Column;
 use self::details::Details;
 use self::keys::Keys;
 use self::sequence::{IdSpacing, NewIds, Sequence};
-use crate::sharding::limits::{BATCH_ROWS, KeyLimits, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
+use crate::sharding::limits::{
+    BATCH_ROWS, KeyLimits, MEMORY_BYTES_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX,
+};
+use crate::sharding::refusal::Refusal;
 use crate::target::Target;
 
 /// Where some ids of a keyspace live.
@@ -96,6 +99,15 @@ pub trait Catalog {
     /// The bytes of SQL that all fetched rows of one statement may take.
     fn shipped_bytes_max(&self) -> usize {
         SHIPPED_BYTES_MAX
+    }
+
+    /// The statement needs so much memory from now on, in place of what it has needed before.
+    fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
+        let limit_mib = MEMORY_BYTES_MAX >> 20;
+        match bytes <= MEMORY_BYTES_MAX {
+            true => Ok(()),
+            false => Err(Refusal::TooLarge { limit_mib }),
+        }
     }
 
     fn key_limits(&self) -> KeyLimits {

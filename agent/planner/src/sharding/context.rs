@@ -1,6 +1,7 @@
 //! The statement being planned: its parse tree, resolved names, catalog and the answers so far. A
 //! rewritten statement is planned in the same context, through [`Statement::again`].
 
+mod allowance;
 pub mod questions;
 
 use std::borrow::Cow;
@@ -15,6 +16,7 @@ use vt_sql::{
     },
 };
 
+use self::allowance::Allowance;
 use self::questions::QuestionLog;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
@@ -31,7 +33,9 @@ pub fn with_context(
 ) -> Result<Plan, Refusal> {
     let questions = QuestionLog::new(answers);
     let fetches = RefCell::default();
+    let allowance = Allowance::new(catalog);
     let context = Context {
+        allowance: &allowance,
         options,
         modes,
         catalog,
@@ -46,6 +50,7 @@ pub fn with_context(
         },
     };
     let found = plan(context);
+    allowance.finish()?;
     if let Some(question) = questions.open() {
         return Ok(Plan::of(Route::Ask(question)));
     }
@@ -90,6 +95,7 @@ pub struct Context<'a> {
     options: &'a LexOptions,
     modes: Modes,
     catalog: &'a dyn Catalog,
+    allowance: &'a Allowance<'a>,
     questions: &'a QuestionLog<'a>,
     fetches: &'a RefCell<Vec<Fetch>>,
     handled: Handled,
@@ -103,18 +109,23 @@ impl Context<'_> {
         sql: &[u8],
         then: impl FnOnce(&Statement<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        let tree = parse(sql, self.options, self.modes)?;
-        then(&Statement {
-            sql,
-            options: self.options,
-            modes: self.modes,
-            tree: &tree,
-            names: &Names::of(&tree, sql, &CatalogColumns(self.catalog)),
-            catalog: self.catalog,
-            questions: self.questions,
-            fetches: self.fetches,
-            handled: self.handled,
-            dispatch: self.dispatch,
+        self.allowance.parsing(sql, self.options, || {
+            let tree = parse(sql, self.options, self.modes)?;
+            let names = Names::of(&tree, sql, &CatalogColumns(self.catalog));
+            self.allowance.check_shape(&tree, &names)?;
+            then(&Statement {
+                sql,
+                options: self.options,
+                modes: self.modes,
+                tree: &tree,
+                names: &names,
+                allowance: self.allowance,
+                catalog: self.catalog,
+                questions: self.questions,
+                fetches: self.fetches,
+                handled: self.handled,
+                dispatch: self.dispatch,
+            })
         })
     }
 
@@ -132,6 +143,7 @@ pub struct Statement<'a> {
     pub tree: &'a Tree,
     pub names: &'a Names,
     pub catalog: &'a dyn Catalog,
+    pub allowance: &'a Allowance<'a>,
     pub questions: &'a QuestionLog<'a>,
     /// What its texts need from other servers.
     fetches: &'a RefCell<Vec<Fetch>>,
@@ -156,6 +168,7 @@ impl Statement<'_> {
 
     fn context(&self, handled: Handled) -> Context<'_> {
         Context {
+            allowance: self.allowance,
             options: self.options,
             modes: self.modes,
             catalog: self.catalog,

@@ -1,4 +1,15 @@
-//! Limits on the rows that the router holds for one statement.
+//! Limits on the size of one statement, and on the rows that the router holds for it.
+
+/// The default for [`super::Catalog::hold_memory`].
+pub const MEMORY_BYTES_MAX: usize = 1 << 30;
+/// Queries inside of each other, also through common table expressions. MySQL allows 63.
+pub const QUERY_DEPTH_MAX: usize = 100;
+/// Tables that a statement names, each time that it does.
+pub const TABLE_USES_MAX: usize = 2_000;
+/// Each is compared with all others, so their time grows with the square. A MySQL table has no more columns either.
+pub const AGGREGATES_MAX: usize = 4_096;
+/// Rewrites of rewrites, each of which is planned further down the stack. Every level of views is one.
+pub const REWRITES_MAX: usize = 200;
 
 /// So many rows may answer one question: they are held by the router.
 pub const ROWS_ASKED_MAX: usize = 100_000;

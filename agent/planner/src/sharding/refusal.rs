@@ -73,6 +73,14 @@ pub enum Refusal {
         "The router would have to hold more than {mib} MiB of rows to run this statement; split it with narrower conditions or LIMIT, or raise the router's shipped_max_mb"
     )]
     AnswerTooLarge { mib: usize },
+    #[error(
+        "Planning this statement over shards would take more than the router's memory limit of {limit_mib} MiB (memory_max_mb in [router]); split it, or send fewer values to each shard"
+    )]
+    TooLarge { limit_mib: usize },
+    #[error(
+        "Other statements leave too little of the router's memory limit of {limit_mib} MiB (memory_max_mb in [router]) to plan this one; retry later, or send less at a time"
+    )]
+    NoMemory { limit_mib: usize },
     /// An upsert has met a row that came after the planner had looked for one. The caller undoes the statement and plans it again.
     #[error(
         "Duplicate entry, inserted by another session at the same time; run the statement again"
@@ -121,7 +129,10 @@ impl Refusal {
             Refusal::NullKey(_) | Refusal::NullLookup { .. } => 1048,
             Refusal::TooManyRows { .. }
             | Refusal::TooManyAnswers
+            | Refusal::TooLarge { .. }
             | Refusal::AnswerTooLarge { .. } => 1104,
+            // The router's own number.
+            Refusal::NoMemory { .. } => 9013,
             Refusal::ColumnCount(_) => 1136,
             Refusal::Unanswered | Refusal::Confused => 1105,
         }
@@ -136,7 +147,10 @@ impl Refusal {
             Refusal::ColumnCount(_) => b"21S01",
             Refusal::KeyTooLong(_) => b"22001",
             Refusal::OutOfRange { .. } => b"22003",
-            Refusal::ReadsTarget(_) | Refusal::Unanswered | Refusal::Confused => b"HY000",
+            Refusal::ReadsTarget(_)
+            | Refusal::Unanswered
+            | Refusal::Confused
+            | Refusal::NoMemory { .. } => b"HY000",
             _ => b"42000",
         }
     }

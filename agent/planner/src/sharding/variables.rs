@@ -146,6 +146,7 @@ pub fn with_values(
         let value = index
             .and_then(|it| values.get(it))
             .ok_or(Refusal::Confused)?;
+        statement.allowance.claim(value.len())?;
         let (head, tail) = match keys.contains(&node) {
             true => (" COALESCE(", ")"),
             // The count of LAG() or NTILE() takes no parentheses.

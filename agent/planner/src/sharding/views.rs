@@ -31,6 +31,7 @@ pub fn expanded(
             .as_ref()
             .ok_or(Refusal::Confused)?;
         if !statement.names.table(table.id).changes {
+            statement.allowance.claim(view.query.len())?;
             check_strings(statement, table, view)?;
             splices.replace(
                 statement.tree.span(statement.names.table(table.id).node),

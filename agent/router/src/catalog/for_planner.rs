@@ -1,6 +1,10 @@
 //! Gives the planner the keyspace and session information for one statement.
 
-use vt_planner::sharding::{Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Sequence};
+use std::cell::RefCell;
+
+use vt_planner::sharding::{
+    Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Refusal, Sequence,
+};
 
 use super::StatementCatalog;
 
@@ -33,6 +37,18 @@ impl Catalog for StatementCatalog {
             shards: &known.shards,
             owners: &*known.owners,
         })
+    }
+
+    fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
+        let Some(mut share) = self.memory.as_ref().map(RefCell::borrow_mut) else {
+            return Ok(());
+        };
+        let (limit, limit_mib) = (share.limit(), share.limit() >> 20);
+        match share.hold(bytes) {
+            true => Ok(()),
+            false if bytes > limit => Err(Refusal::TooLarge { limit_mib }),
+            false => Err(Refusal::NoMemory { limit_mib }),
+        }
     }
 
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]> {

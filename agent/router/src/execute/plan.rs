@@ -298,6 +298,9 @@ impl Executor<'_> {
             .catalog
             .add_sources(catalog, &self.worker.topology.load());
         let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        catalog
+            .memory
+            .get_or_insert_with(|| self.shared.memory.share().into());
         catalog.has_snapshot = self.has_snapshot();
         catalog.has_older_snapshot = self.transaction.may_have_snapshot(self.state);
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);

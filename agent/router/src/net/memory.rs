@@ -56,6 +56,12 @@ impl Budget {
 }
 
 impl Share {
+    /// Of the whole budget.
+    #[must_use]
+    pub fn limit(&self) -> usize {
+        self.budget.limit
+    }
+
     /// Holds from now on what a session with so many bytes needs; `false` and unchanged if there is not so much left.
     #[must_use]
     pub fn hold(&mut self, bytes: usize) -> bool {

@@ -14,6 +14,8 @@ use vt_sql::{LexOptions, append_key};
 const DIGESTS_MAX: usize = 2_000;
 /// So much of a text is shown.
 const TEXT_LENGTH_MAX: usize = 1_024;
+/// The buffer of a longer key is given back, or each thread would keep as much as its longest statement.
+const KEY_BYTES_KEPT: usize = 256 << 10;
 /// So many bytes of advice are kept.
 const ADVICE_LENGTH_MAX: usize = 256;
 /// Four for each doubling of the microseconds, up to a quarter of an hour.
@@ -198,6 +200,10 @@ impl ThreadDigests {
         write_key(&mut table.key);
         let hash = table.hasher.hash_one((user, database, &table.key, options));
         let id = DigestId(hash.max(1));
+        if table.key.capacity() > KEY_BYTES_KEPT {
+            table.key.truncate(TEXT_LENGTH_MAX);
+            table.key.shrink_to_fit();
+        }
         if table.digests.contains_key(&id) {
             return id;
         }

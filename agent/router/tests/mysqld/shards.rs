@@ -7,6 +7,7 @@ mod lookups;
 mod pages;
 mod planned_writes;
 mod routing;
+mod sizes;
 mod targets;
 mod values;
 
@@ -128,6 +129,7 @@ async fn shards_answer_as_one_server() {
     prepared_statements(&mut bed).await;
     changed_unsharded_table(&mut bed).await;
     long_orders(&mut bed).await;
+    sizes::limits_are_named(&mut bed).await;
     pages::have_the_rows_and_counts_of_one_server(&mut bed).await;
     lookups::follow_their_rows(&mut bed).await;
     routing::cached_plans_outlive_a_revision(&mut bed).await;

@@ -15,6 +15,8 @@ use crate::traits::Traits;
 
 /// Deeper parentheses share the last bit: whether a name there is that of a table is not known.
 const DEPTH_TRACKED_MAX: u32 = 63;
+/// `Unsupported::TooLarge` names the number.
+const SCHEMAS_MAX: usize = 1_000_000;
 
 /// What the next name would be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -241,7 +243,9 @@ impl<'a> Scanner<'a> {
             (Expected::Nothing, 2) => has_star || next_symbol == b'(' || !name.may_be_column,
             _ => false,
         };
-        if is_schema {
+        if is_schema && self.schemas.len() == SCHEMAS_MAX {
+            self.cursor.passed |= Traits::TOO_LARGE;
+        } else if is_schema {
             self.schemas.push(name.first);
         }
     }

@@ -9,6 +9,9 @@ use crate::statement::{Assignment, Kind, Scope};
 use crate::token::{Span, TokenKind, unquote};
 use crate::traits::Traits;
 
+/// An assignment takes twenty times the memory of its text. `Unsupported::TooLarge` names the number.
+const ASSIGNMENTS_MAX: usize = 100_000;
+
 pub(super) fn head(cursor: &mut Cursor<'_>) -> Head {
     use Keyword as K;
     match cursor.peek_keyword() {
@@ -68,6 +71,10 @@ fn assignments(cursor: &mut Cursor<'_>) -> Head {
         }
         list.push(Assignment { scope, name, value });
         if !has_more {
+            break;
+        }
+        if list.len() == ASSIGNMENTS_MAX {
+            traits |= Traits::TOO_LARGE;
             break;
         }
     }

@@ -23,11 +23,18 @@ pub enum Problem {
     #[error("this kind of statement here; use SELECT, INSERT, REPLACE, UPDATE or DELETE")]
     NoQuery,
     #[error(
-        "a statement that is nested too deeply; use fewer levels of parentheses, operators and subqueries"
+        "a statement that is nested too deeply; use at most {} levels of parentheses and subqueries, and {} of operators",
+        super::NESTING_MAX,
+        super::HEIGHT_MAX
     )]
     TooDeep,
     #[error("a join of more than {} tables; split the query", super::TABLES_MAX)]
     TooManyTables,
+    #[error(
+        "a statement of more than {} words, values and signs; split it",
+        super::TOKENS_MAX
+    )]
+    TooManyTokens,
     #[error("a statement of 4 GiB or more; split it")]
     TooLong,
     /// Servers read it in several ways: an open version comment, an unknown character set.

@@ -5,7 +5,7 @@ use super::node::{Link, Node, NodeId, NodeKind};
 use super::token::{Sign, Token, What};
 use super::tree::{id_of, link_of};
 use super::word::{Use, Word};
-use super::{HEIGHT_MAX, Modes, NESTING_MAX};
+use super::{HEIGHT_MAX, Modes, NESTING_MAX, RESERVED_MAX};
 use crate::token::{Span, TokenKind};
 
 /// The error is in the parser: a result stays as small as what it holds.
@@ -39,7 +39,7 @@ impl<'a> Parser<'a> {
         Parser {
             sql,
             modes,
-            nodes: Vec::with_capacity(tokens.len() * 2),
+            nodes: Vec::with_capacity(RESERVED_MAX.min(tokens.len() * 2)),
             tokens,
             at: 0,
             nesting: 0,

@@ -3,6 +3,7 @@
 
 use super::error::{Problem, SyntaxError};
 use super::word::{Word, word};
+use super::{RESERVED_MAX, TOKENS_MAX};
 use crate::lexer::Lexer;
 use crate::options::{ClientCharset, LexOptions};
 use crate::token::{Span, TokenKind};
@@ -79,7 +80,7 @@ pub(super) fn tokens(
     if options.charset == ClientCharset::Other {
         return fails(whole, Problem::Unclear);
     }
-    let mut tokens = Vec::with_capacity(sql.len().saturating_sub(offset) / 4 + 2);
+    let mut tokens = Vec::with_capacity(RESERVED_MAX.min(sql.len().saturating_sub(offset) / 4 + 2));
     let mut end = Token {
         what: What::End,
         start: length,
@@ -117,6 +118,9 @@ pub(super) fn tokens(
             }
             kind => What::Plain(kind),
         };
+        if tokens.len() == TOKENS_MAX {
+            return fails(token.span, Problem::TooManyTokens);
+        }
         if what == What::Sign(Sign::Dot) {
             dot_end = token.span.end;
         }

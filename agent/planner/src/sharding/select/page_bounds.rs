@@ -166,6 +166,7 @@ fn in_each_shard(
             add_condition(tree, select, condition.as_bytes(), &mut splices);
         }
         let text = splices.within(statement.sql, clauses);
+        statement.allowance.claim(text.bytes.len())?;
         let head = format!("(SELECT {value} AS v FROM ");
         Ok([head.as_bytes(), &text.bytes, tail.as_bytes(), b")"].concat())
     };

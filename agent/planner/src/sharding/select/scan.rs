@@ -104,13 +104,15 @@ impl<'s, 'a> Scan<'s, 'a> {
         conditions: impl Iterator<Item = Cow<'c, [u8]>>,
     ) -> Vec<u8> {
         let name = qualified(&self.table.keyspace.shards[shard].schema, &self.table.name);
-        let mut text = [b"SELECT ", list, b" FROM ", &name, &self.after_name].concat();
-        for (index, condition) in conditions.enumerate() {
-            text.extend_from_slice(if index == 0 { b" WHERE (" } else { b" AND (" });
-            text.extend_from_slice(&condition);
-            text.push(b')');
-        }
-        text
+        self.statement.allowance.text(|| {
+            let mut text = [b"SELECT ", list, b" FROM ", &name, &self.after_name].concat();
+            for (index, condition) in conditions.enumerate() {
+                text.extend_from_slice(if index == 0 { b" WHERE (" } else { b" AND (" });
+                text.extend_from_slice(&condition);
+                text.push(b')');
+            }
+            text
+        })
     }
 }
 

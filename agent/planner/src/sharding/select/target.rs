@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vt_sql::{
     Span,
-    splice::{Splices, qualified},
+    splice::{Splices, Text, qualified},
     syntax::{NodeId, NodeKind, names::TableId},
 };
 
@@ -115,8 +115,17 @@ impl Target {
     }
 
     pub fn spliced(self, statement: &Statement<'_>, splices: Splices) -> Part {
+        let mut text = Text::default();
+        text.bytes = statement.allowance.text(|| {
+            let whole = splices.apply(statement.sql);
+            text.holes = whole.holes;
+            whole.bytes
+        });
+        if statement.allowance.is_exceeded() {
+            text.holes.clear();
+        }
         Part {
-            text: splices.apply(statement.sql),
+            text,
             set: self.set,
             schema: self.schema,
         }

@@ -21,9 +21,6 @@ use crate::{
     views::advice,
 };
 
-/// Well above what `vtctl queries record` writes.
-const RECORDING_BYTES_MAX: u64 = 256 << 20;
-
 #[derive(Debug, clap::Args)]
 struct Inputs {
     /// A file that `vtctl queries record` has written
@@ -69,13 +66,19 @@ pub struct Check {
     inputs: Inputs,
 }
 
+/// The size of a pipe is known only when it has been read.
+fn read_bounded(path: &Path) -> anyhow::Result<String> {
+    let (file, limit) = (File::open(path)?, Recording::FILE_BYTES_MAX as u64);
+    let (size, mut bytes) = (file.metadata()?.len(), Vec::new());
+    let fits = size <= limit && file.take(limit + 1).read_to_end(&mut bytes)? as u64 <= limit;
+    anyhow::ensure!(fits, "it has more than {} MiB", limit >> 20);
+    String::from_utf8(bytes).map_err(|_| anyhow::anyhow!("it is not a recording: it is not UTF-8"))
+}
+
 fn read_recording(path: &Path) -> Result<Recording, Failure> {
-    let mut text = String::new();
-    let read =
-        File::open(path).and_then(|it| it.take(RECORDING_BYTES_MAX).read_to_string(&mut text));
-    let recording = read
+    let recording = read_bounded(path)
         .map_err(|it| it.to_string())
-        .and_then(|_| Recording::parse(&text));
+        .and_then(|text| Recording::parse(&text));
     recording.map_err(|why| {
         Failure::new(
             Kind::Usage,

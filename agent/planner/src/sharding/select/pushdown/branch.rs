@@ -30,6 +30,10 @@ impl Pushdown<'_, '_> {
 
     /// A shard's query without ORDER BY, LIMIT and locks.
     pub fn select(&self, shard: usize) -> Vec<u8> {
+        self.statement.allowance.text(|| self.write_select(shard))
+    }
+
+    fn write_select(&self, shard: usize) -> Vec<u8> {
         let splices = self.tables_in(shard);
         let from = self.clause(NodeKind::From);
         let ranks = self.top_ranks();
@@ -79,7 +83,8 @@ impl Pushdown<'_, '_> {
                     .unwrap_or_default()
             };
             let alias = quoted(&table_name(self.statement, table));
-            let mut derived = [&part(NodeKind::Subquery)[..], b" AS ", &alias].concat();
+            let query = self.statement.allowance.text(|| part(NodeKind::Subquery));
+            let mut derived = [&query[..], b" AS ", &alias].concat();
             if let Some(columns) = tree.child(definition, |it| it == NodeKind::Columns) {
                 let columns: Vec<_> = tree
                     .children(columns)

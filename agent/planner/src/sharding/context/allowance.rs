@@ -1,0 +1,196 @@
+//! Limits what planning one statement may take: memory, rewrites, tables and levels of queries.
+//!
+//! Memory is claimed by estimate before it is used. A limit that is reached refuses the whole statement, even where a
+//! rule would take the error for "this rule does not apply".
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use vt_sql::{
+    LexOptions, Lexer,
+    syntax::{
+        NodeId, NodeKind, Problem, TOKENS_MAX, Tree,
+        names::{Names, Source},
+    },
+};
+
+use crate::sharding::catalog::Catalog;
+use crate::sharding::limits::{AGGREGATES_MAX, QUERY_DEPTH_MAX, REWRITES_MAX, TABLE_USES_MAX};
+use crate::sharding::refusal::Refusal;
+
+/// For the tree and what the planner derives from it.
+const BYTES_PER_TOKEN: usize = 64;
+/// A text that the planner reads or writes is copied about once more on its way to a server.
+const COPIES: usize = 2;
+/// An ordinary statement stays below this, and never touches the memory that all sessions share.
+const FREE_BYTES: usize = 1 << 20;
+
+pub struct Allowance<'a> {
+    catalog: &'a dyn Catalog,
+    /// Of the texts that are being planned: the statement, its rewrite, and so on.
+    parsed_bytes: Cell<usize>,
+    rewrites: Cell<usize>,
+    /// Of the texts for servers, which live as long as the statement.
+    written_bytes: Cell<usize>,
+    refusal: RefCell<Option<Refusal>>,
+}
+
+impl<'a> Allowance<'a> {
+    pub fn new(catalog: &'a dyn Catalog) -> Self {
+        Allowance {
+            catalog,
+            parsed_bytes: Cell::new(0),
+            rewrites: Cell::new(0),
+            written_bytes: Cell::new(0),
+            refusal: RefCell::new(None),
+        }
+    }
+
+    fn refuse(&self, refusal: Refusal) -> Refusal {
+        self.refusal.borrow_mut().get_or_insert(refusal).clone()
+    }
+
+    fn hold(&self) -> Result<(), Refusal> {
+        if let Some(refusal) = &*self.refusal.borrow() {
+            return Err(refusal.clone());
+        }
+        let bytes = self.parsed_bytes.get() + self.written_bytes.get();
+        let held = self.catalog.hold_memory(bytes.saturating_sub(FREE_BYTES));
+        held.map_err(|it| self.refuse(it))
+    }
+
+    /// Runs `plan`, which parses and plans the text, if there is room for it.
+    pub fn parsing<T>(
+        &self,
+        sql: &[u8],
+        options: &LexOptions,
+        plan: impl FnOnce() -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut tokens = sql.len();
+        if tokens > FREE_BYTES / BYTES_PER_TOKEN / 4 {
+            let all = Lexer::new(sql, options).filter(|it| !it.kind.is_trivia());
+            tokens = all.take(TOKENS_MAX + 1).count();
+        }
+        if tokens > TOKENS_MAX {
+            return Err(self.refuse(Refusal::Construct(Problem::TooManyTokens.to_string())));
+        }
+        let (bytes, rewrites) = (self.parsed_bytes.get(), self.rewrites.get());
+        if rewrites == REWRITES_MAX {
+            let what = format!(
+                "a statement that needs more than {REWRITES_MAX} rewrites, as for views on views; simplify it"
+            );
+            return Err(self.refuse(Refusal::Construct(what)));
+        }
+        self.parsed_bytes
+            .set(bytes + tokens * BYTES_PER_TOKEN + sql.len() * COPIES);
+        self.rewrites.set(rewrites + 1);
+        let planned = self.hold().and_then(|()| plan());
+        self.parsed_bytes.set(bytes);
+        self.rewrites.set(rewrites);
+        planned
+    }
+
+    /// Claims room for a text that may be written many times: for each shard, or for each use of a view or variable.
+    pub fn claim(&self, length: usize) -> Result<(), Refusal> {
+        self.written_bytes
+            .set(self.written_bytes.get() + length * COPIES);
+        self.hold()
+    }
+
+    pub fn is_exceeded(&self) -> bool {
+        self.refusal.borrow().is_some()
+    }
+
+    /// Writes and claims a text for a caller that cannot fail. Beyond a limit it is empty, and [`Self::finish`] refuses the plan.
+    pub fn text(&self, write: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+        if self.is_exceeded() {
+            return Vec::new();
+        }
+        let text = write();
+        self.claim(text.len()).map(|()| text).unwrap_or_default()
+    }
+
+    /// Gives back all but the texts for servers. Fails if a limit was reached at any time.
+    pub fn finish(&self) -> Result<(), Refusal> {
+        self.hold()
+    }
+
+    /// Rules follow a common table expression into its definition at each use, and so does MySQL.
+    pub fn check_shape(&self, tree: &Tree, names: &Names) -> Result<(), Refusal> {
+        let is_aggregate = |it: &NodeId| matches!(tree.kind(*it), NodeKind::Call { function, .. } if function.is_aggregate());
+        let aggregates = || tree.descendants(tree.root()).filter(is_aggregate).count();
+        if tree.size() > AGGREGATES_MAX && aggregates() > AGGREGATES_MAX {
+            let what = format!("more than {AGGREGATES_MAX} aggregates in one statement; split it");
+            return Err(self.refuse(Refusal::Construct(what)));
+        }
+        if names.blocks.len() == 1 {
+            return Ok(());
+        }
+        let uses = names.tables.iter().map(|it| (it.node, it.source));
+        let mut walk = Walk {
+            tree,
+            sources: uses.collect(),
+            definitions: BTreeMap::new(),
+        };
+        let shape = walk.shape(tree.root());
+        let largest = walk.definitions.values().map(|it| it.tables).max();
+        let tables = shape.tables.max(names.tables.len());
+        let what = if shape.depth > QUERY_DEPTH_MAX {
+            format!(
+                "more than {QUERY_DEPTH_MAX} levels of subqueries, views and common table expressions; simplify the statement"
+            )
+        } else if tables.max(largest.unwrap_or(0)) > TABLE_USES_MAX {
+            format!(
+                "more than {TABLE_USES_MAX} uses of tables in one statement, with those in its views and common table expressions; split it"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.refuse(Refusal::Construct(what)))
+    }
+}
+
+/// Of a part of a statement, if each common table expression were written out where it is used.
+#[derive(Clone, Copy, Default)]
+struct Shape {
+    tables: usize,
+    depth: usize,
+}
+
+struct Walk<'a> {
+    tree: &'a Tree,
+    sources: BTreeMap<NodeId, Source>,
+    /// A definition precedes its uses, except those inside of a recursive one.
+    definitions: BTreeMap<NodeId, Shape>,
+}
+
+impl Walk<'_> {
+    fn shape(&mut self, node: NodeId) -> Shape {
+        let mut shape = Shape::default();
+        if let Some(source) = self.sources.get(&node) {
+            if let Source::Query { definition, .. } = source {
+                shape = self
+                    .definitions
+                    .get(definition)
+                    .copied()
+                    .unwrap_or_default();
+            }
+            shape.tables = shape.tables.saturating_add(1);
+        }
+        for child in self.tree.children(node) {
+            let inner = self.shape(child);
+            shape.tables = shape.tables.saturating_add(inner.tables);
+            shape.depth = shape.depth.max(inner.depth);
+        }
+        match self.tree.kind(node) {
+            NodeKind::Subquery => shape.depth += 1,
+            NodeKind::CommonTable => {
+                self.definitions.insert(node, shape);
+                // They count where it is used.
+                shape.tables = 0;
+            }
+            _ => {}
+        }
+        shape
+    }
+}

@@ -1,0 +1,75 @@
+//! Statements at the limits of size and nesting: each is answered or refused by name, and the router goes on.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
+
+use super::{Bed, number};
+use crate::server::TestRouter;
+
+/// Each common table expression reads the one before it, as `from` says with `@`.
+fn chain(length: usize, from: &str) -> String {
+    let link = |at: usize| {
+        format!(
+            ", c{at} AS (SELECT a.id FROM {})",
+            from.replace('@', &format!("c{}", at - 1))
+        )
+    };
+    let links: String = (1..=length).map(link).collect();
+    format!("WITH c0 AS (SELECT id FROM product){links} SELECT COUNT(*) FROM c{length}")
+}
+
+async fn refused(session: &mut Conn, sql: &str, code: u16, words: &str) {
+    match session.query_drop(sql).await {
+        Err(Error::Server(error)) if error.code == code && error.message.contains(words) => {}
+        other => panic!("{sql:.80}: {other:?}"),
+    }
+}
+
+pub async fn limits_are_named(bed: &mut Bed) {
+    let nested = |depth: usize| {
+        let (open, close) = ("(SELECT id FROM ".repeat(depth), ") AS t".repeat(depth));
+        format!("SELECT COUNT(*) FROM {open}product{close}")
+    };
+    bed.same(&[&chain(20, "@ a"), &nested(20)]).await;
+    let unions = format!("TABLE product{}", " UNION TABLE product".repeat(2_000));
+    let assignments = format!("SET @a = 1{}", ",@a=1".repeat(100_000));
+    for (sql, words) in [
+        (chain(2_000, "@ a"), "more than 100 levels"),
+        (chain(60, "@ a JOIN @ b"), "more than 2000 uses of tables"),
+        (unions, "more than 2000 uses of tables"),
+        (
+            format!("SELECT {}id FROM product", "- ".repeat(9_999)),
+            "at most 100 levels",
+        ),
+        (assignments, "100,000 assignments"),
+    ] {
+        refused(&mut bed.spread, &sql, 1235, words).await;
+    }
+
+    let small = TestRouter::start(&bed.servers[0], |config| config.memory_max = 4 << 20);
+    assert!(
+        small
+            .topology
+            .publish((*bed.router.topology.load()).clone())
+    );
+    let mut session = Conn::new(small.options("spread")).await.unwrap();
+    let list = |count| {
+        format!(
+            "SELECT COUNT(*) FROM product WHERE amount IN (1{})",
+            ",1".repeat(count)
+        )
+    };
+    let variable = format!("SELECT id{} FROM product", ", @long".repeat(100));
+    session
+        .query_drop("SET @long = REPEAT('a', 100000)")
+        .await
+        .unwrap();
+    for sql in [list(100_000), variable] {
+        refused(&mut session, &sql, 1104, "4 MiB (memory_max_mb").await;
+    }
+    // Each takes more than half of the memory, and gives it back.
+    let expected = number(&mut bed.spread, &list(1)).await;
+    for _ in 0..2 {
+        assert_eq!(number(&mut session, &list(25_000)).await, expected);
+    }
+}
