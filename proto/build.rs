@@ -10,6 +10,7 @@ const FILES: &[&str] = &[
     "tasks.proto",
     "backups.proto",
     "workflows.proto",
+    "certificates.proto",
     "records.proto",
     "agent.proto",
     "routing.proto",

@@ -29,6 +29,9 @@ pub const LIMITS: Limits = Limits {
     handshake_time: Duration::from_secs(5),
 };
 
+/// The status page needs no sign-in, and an error of MySQL may quote a row or name a user.
+const DETAILS: &str = "see `vtctl tablet show`";
+
 /// What the pages are made of.
 pub struct Pages {
     pub registry: Arc<Registry>,
@@ -142,7 +145,10 @@ fn report_rows(report: &Report) -> Vec<(&'static str, String)> {
         ),
         ("promised epoch", report.promised.to_string()),
         ("generation", report.generation.to_string()),
-        ("waiting", or_none(report.blocked.clone())),
+        (
+            "waiting",
+            or_none(report.blocked.as_ref().map(|_| format!("yes: {DETAILS}"))),
+        ),
         (
             "executed",
             or_none(report.gtid.as_ref().map(|gtid| gtid.executed.to_string())),
@@ -161,7 +167,7 @@ fn report_rows(report: &Report) -> Vec<(&'static str, String)> {
                 channel
                     .error
                     .as_ref()
-                    .map_or(String::new(), |error| format!(", {error}"))
+                    .map_or(String::new(), |_| format!(", with an error: {DETAILS}"))
             ),
         ));
     }

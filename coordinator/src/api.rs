@@ -25,6 +25,7 @@ pub mod admin;
 pub mod agent;
 pub mod backups;
 pub mod caller;
+pub mod certificates;
 mod deadlocks;
 mod definitions;
 pub mod error;
@@ -39,9 +40,11 @@ pub mod routing;
 pub mod survey;
 mod table_audit;
 pub mod table_sizes;
+pub mod viewers;
 
 mod admission;
 mod coordinators;
+mod large_vschemas;
 mod leadership;
 mod leftovers;
 mod lock_graph;
@@ -59,8 +62,10 @@ mod write;
 use leadership::Leadership;
 use streams::Streams;
 
-/// A schema change or vschema is far smaller; what is larger is a mistake or an attack.
+/// What is larger is a mistake or an attack.
 const ADMIN_BYTES_MAX: usize = 2 << 20;
+/// For the services that take a vschema. There is room above its limit, so that the refusal can name that.
+const VSCHEMA_BYTES_MAX: usize = 2 * vt_vschema::limits::BYTES_MAX;
 /// A report carries GTID sets, which may be long texts on old clusters.
 const REPORT_BYTES_MAX: usize = 4 << 20;
 /// The rows of one router's sessions, of which it sends a bounded number.
@@ -107,11 +112,11 @@ pub fn routes(
         .context("describe the services")?;
     let (_, health) = tonic_health::server::health_reporter();
     Ok(
-        Routes::new(admin.max_decoding_message_size(ADMIN_BYTES_MAX))
+        Routes::new(admin.max_decoding_message_size(VSCHEMA_BYTES_MAX))
             .add_service(maintenance.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(records.max_decoding_message_size(ADMIN_BYTES_MAX))
             .add_service(backups.max_decoding_message_size(ADMIN_BYTES_MAX))
-            .add_service(workflows.max_decoding_message_size(ADMIN_BYTES_MAX))
+            .add_service(workflows.max_decoding_message_size(VSCHEMA_BYTES_MAX))
             .add_service(uplink.max_decoding_message_size(REPORT_BYTES_MAX))
             .add_service(routing.max_decoding_message_size(WATCH_BYTES_MAX))
             .add_service(routers.max_decoding_message_size(SESSIONS_BYTES_MAX))

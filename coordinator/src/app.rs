@@ -21,11 +21,16 @@ use vt_tls::{
     listen::{Incoming, Limits, Mode},
     live::Live,
     role::Role,
+    trust::Revoked,
 };
 
 use crate::{
     api::oncall::OnCall,
-    api::{self, members::RaftTransport},
+    api::{
+        self,
+        certificates::{Certificates, follow_revocations},
+        members::RaftTransport,
+    },
     board::Board,
     config::Config,
     console::Console,
@@ -127,6 +132,15 @@ impl App {
             self.metrics.clone(),
         )));
         let dialer = Dialer::new(self.tls.clone());
+        let revoked = self.tls.as_ref().map(Live::revoked);
+        let _revocations = revoked.clone().map(|it| {
+            AbortOnDropHandle::new(tokio::spawn(follow_revocations(self.handle.clone(), it)))
+        });
+        let certificates = Certificates::service(
+            self.handle.clone(),
+            self.tls.clone(),
+            self.incoming.holders(),
+        );
         let (on_call, _keepers) = OnCall::start(
             self.handle.clone(),
             Board::new(stores.clone(), self.tls),
@@ -136,9 +150,16 @@ impl App {
         let routers = on_call.survey.routers.clone();
         let console = Console::new(on_call, dialer.clone());
         let routes = api::routes(&self.handle, restores, stores, routers, &stop_servers)?;
-        let routes = console.add_services(routes.add_service(raft.service()));
-        let grpc = serve_grpc(self.incoming, routes, stop_servers.clone());
-        let grpc = spawn(grpc);
+        let routes =
+            console.add_services(routes.add_service(raft.service()).add_service(certificates));
+        // A member without a group has no list yet, and must be reachable to get one.
+        let stored_list = revoked.filter(|_| group.borrow().is_some());
+        let grpc = spawn(serve_grpc(
+            self.incoming,
+            routes,
+            stored_list,
+            stop_servers.clone(),
+        ));
         let beginning = Beginning {
             alone: restore::alone(&self.config, &me.directory_id),
             me,
@@ -347,8 +368,13 @@ async fn open_doors(
 async fn serve_grpc(
     incoming: Incoming,
     routes: Routes,
+    stored_list: Option<Revoked>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
+    // Otherwise a revoked certificate would be accepted for a moment after each restart.
+    if let Some(revoked) = stored_list {
+        stop.run_until_cancelled(revoked.known()).await;
+    }
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))

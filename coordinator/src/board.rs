@@ -53,6 +53,16 @@ impl Found {
         }
     }
 
+    /// The same findings in other words.
+    #[must_use]
+    pub fn reworded(&self, reword: impl Fn(&Finding) -> Finding) -> Self {
+        Self {
+            findings: self.findings.iter().map(reword).collect(),
+            since_ms: self.since_ms.clone(),
+            ..*self
+        }
+    }
+
     /// None if this member has known no leader since it started.
     pub fn without_leader_ms(&self) -> Option<u64> {
         Some(self.at_ms.saturating_sub(self.had_leader_at_ms?))

@@ -23,6 +23,7 @@ use crate::{
         guard::on_behalf,
         oncall::OnCall,
         table_sizes::{self, Sizes},
+        viewers,
     },
     dial::Dialer,
 };
@@ -111,6 +112,7 @@ impl Console {
         };
         let holder = tls.current().holder_of(ticket);
         holder
+            .filter(|_| tls.revoked().is_known())
             .filter(|it| matches!(it.role, Some(Role::Operator | Role::Viewer)))
             .map_or(Visitor::Unknown, Visitor::Holder)
     }
@@ -135,7 +137,10 @@ impl Console {
                 drop(on_behalf(peer, "vitrail.v1.OnCall/GetActivity", "console", call).await);
             }
         }
-        view
+        match visitor.sees_all() {
+            true => view,
+            false => viewers::message("ActivityView", &view),
+        }
     }
 
     /// For the page of a keyspace.
@@ -172,19 +177,19 @@ impl Console {
         let turn = timeout(PAGE_TIMEOUT, self.turn.lock()).await;
         let _turn = turn.map_err(|_| Status::unavailable("The console is busy. Try again"))?;
         sleep(PAUSE).await;
-        let (board, request_id) = (
-            self.api.board.clone(),
+        let (api, request_id) = (
+            self.api.clone(),
             format!("console-{:032x}", rand::random::<u128>()),
         );
         let page = self.api.node.read(false, move |core, status| {
             pages::render(&View {
                 sight: Sight { core, status },
                 // Of this moment, so that the findings and the tables have the same figures.
-                found: &board.look(Sight { core, status }),
+                found: &api.findings(Sight { core, status }, !visitor.sees_all()),
                 sizes: &sizes,
-                history: &board.history(),
+                history: &api.board.history(),
                 activity: &activity,
-                stock: &|set| board.stores.stock(set),
+                stock: &|set| api.board.stores.stock(set),
                 visitor,
                 request: &request,
                 request_id,

@@ -41,6 +41,10 @@ mod files {
 #[expect(dead_code, reason = "its own crate needs more of it")]
 #[path = "../../proto/tls/src/tests.rs"]
 mod pki;
+#[path = "security/revocations.rs"]
+mod revocations;
+#[path = "security/sql_users.rs"]
+mod sql_users;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -281,7 +285,7 @@ async fn who_asked_for_what_is_written_down() {
 /// Too large, about nothing, by somebody who may not.
 async fn be_refused(group: &Group, mut admin: AdminClient<Channel>) {
     let big = wire::CreateKeyspaceRequest {
-        name: "x".repeat(3 << 20),
+        name: "x".repeat(9 << 20),
         request_id: "r-18".to_owned(),
         ..Default::default()
     };

@@ -10,6 +10,7 @@ mod agent;
 mod backups;
 mod follow;
 mod hold;
+mod revocation;
 mod routing;
 mod topology;
 mod user;

@@ -147,6 +147,8 @@ pub struct RoutingSnapshot {
     pub replica_sets: Vec<Arc<ReplicaSetRoute>>,
     /// In order of their names.
     pub users: Vec<Arc<User>>,
+    /// The ids of revoked certificates, sorted.
+    pub revoked: Arc<[String]>,
 }
 
 impl RoutingSnapshot {

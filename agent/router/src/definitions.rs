@@ -8,6 +8,7 @@ mod proofs;
 mod renames;
 mod rows;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -116,7 +117,8 @@ impl Inspector<'_> {
         for (name, _) in &changed {
             after.check_single_entry(name).map_err(refusal)?;
         }
-        changed.retain(|it| present.iter().any(|name| after.is_same_table(name, it.0)));
+        let present = BTreeSet::from_iter(present.iter().map(|it| after.spelling(it).into_owned()));
+        changed.retain(|it| present.contains(it.0));
         let mut warnings = Vec::new();
         for (name, entry) in changed {
             self.check_entry(after, &self.facts(name).await?, before.table(name), entry)
@@ -197,6 +199,9 @@ impl Inspector<'_> {
     }
 }
 
+/// The leader checks the whole vschema, which may have thousands of tables.
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
+
 /// Has the leading coordinator run an ALTER VSCHEMA, and waits until this router knows of it.
 pub async fn send_change(
     worker: &Worker,
@@ -225,7 +230,7 @@ pub async fn send_change(
         .as_ref()
         .ok_or_else(|| refused("this router has no coordinator".to_owned()))?;
     if !leader
-        .ask(question)
+        .ask_within(question, CHANGE_TIME_MAX)
         .await
         .map_err(|why| refused(why.to_string()))?
         .is_done

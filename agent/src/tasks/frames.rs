@@ -6,7 +6,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Far above the GTID sets and table names that a message holds.
-const LENGTH_MAX: u64 = 16 << 20;
+const LENGTH_MAX: u64 = 32 << 20;
 
 pub async fn send(line: &mut (impl AsyncWrite + Unpin), message: &impl Message) -> io::Result<()> {
     let mut bytes = (message.encoded_len() as u64).to_be_bytes().to_vec();

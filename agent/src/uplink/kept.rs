@@ -18,8 +18,8 @@ pub const ORDER_FILE: &str = "last-order";
 /// What the file begins with, then the layout's version, the checksum of what follows, and that: a message of a coordinator.
 const MAGIC: &[u8; 8] = b"vt-order";
 const VERSION: u32 = 1;
-/// No longer message arrives from a coordinator, so that a longer file is not one of ours.
-const LENGTH_MAX: usize = 4 << 20;
+/// The order of a sharding has the largest vschema four times.
+const LENGTH_MAX: usize = 32 << 20;
 
 /// Why a file that is there is not used.
 #[derive(Debug, thiserror::Error)]

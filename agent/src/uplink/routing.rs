@@ -75,6 +75,7 @@ pub struct RoutingWatch<P> {
 impl<P: Publish> RoutingWatch<P> {
     /// Watches until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
+        self.take_revocations();
         let mut search = Search::new(self.coordinators.clone(), 0);
         let mut saver = Saver {
             path: self.data_dir.join(SNAPSHOT_FILE),
@@ -183,10 +184,22 @@ impl<P: Publish> RoutingWatch<P> {
                 ));
             }
         }
-        self.known = Some(snapshot.clone());
+        let known = self.known.replace(snapshot.clone());
+        let is_list_new = known.is_none_or(|it| !Arc::ptr_eq(&it.revoked, &snapshot.revoked));
+        if is_list_new {
+            self.take_revocations();
+        }
         self.publish.publish(snapshot.clone());
         saver.take(snapshot);
         Ok(())
+    }
+
+    /// This closes the agent's connections to a coordinator whose certificate is revoked, and refuses new ones.
+    fn take_revocations(&self) {
+        if let (Some(tls), Some(known)) = (&self.tls, &self.known) {
+            tls.revoked()
+                .replace(known.revoked.iter().cloned().collect());
+        }
     }
 }
 

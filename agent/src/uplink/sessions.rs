@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use prost::Message as _;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{sleep, timeout},
@@ -22,7 +23,10 @@ use vt_proto::{
 use vt_router::elsewhere::{Checker, Question, Questions};
 use vt_tls::live::Live;
 
-use super::leader::{Search, dial};
+use super::{
+    leader::{Search, dial},
+    routing::MESSAGE_LENGTH_MAX,
+};
 
 /// Messages on their way into the stream: more than this means that nobody reads, and the line is given up.
 const OUTBOX_MAX: usize = 64;
@@ -32,6 +36,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Until a stream that ended is opened again over the same connection.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// The leader ends the stream at a message of more than 4 MiB.
+const QUESTION_BYTES_MAX: usize = 3 << 20;
 
 /// Questions of the leader that are worked on. A disk that hangs keeps no more threads than these.
 const INSPECTIONS_MAX: usize = 4;
@@ -114,7 +121,8 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         if let Err(status) = self.send(&outbox, hello) {
             return status;
         }
-        let mut client = RouterLinkClient::new(channel);
+        let mut client =
+            RouterLinkClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.join(ReceiverStream::new(stream));
         let mut orders = match timeout(OPEN_TIMEOUT, opening).await {
             Ok(Ok(response)) => response.into_inner(),
@@ -139,9 +147,9 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                     Ok(None) => Err(Status::unavailable("the coordinator ended the stream")),
                     Err(status) => Err(status),
                 },
-                Some(question) = self.questions.questions.recv() => {
-                    let question = asked.ask(question);
-                    self.send(&outbox, router_message::What::Question(question))
+                Some(question) = self.questions.questions.recv() => match refuse_if_too_large(question) {
+                    Some(question) => self.send(&outbox, router_message::What::Question(asked.ask(question))),
+                    None => Ok(()),
                 }
             };
             if let Err(status) = sent {
@@ -214,6 +222,23 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
     }
 }
 
+/// None if it is refused: the stream, which all sessions share, would break.
+fn refuse_if_too_large(question: Question) -> Option<Question> {
+    let bytes = question.question.encoded_len();
+    if bytes <= QUESTION_BYTES_MAX {
+        return Some(question);
+    }
+    let refused = Some(format!(
+        "the request to the coordinator has {bytes} bytes, but the limit is {QUESTION_BYTES_MAX} (3 MiB)"
+    ));
+    // The session may have given up.
+    let _ = question.answers.send(SessionAnswers {
+        refused,
+        ..SessionAnswers::default()
+    });
+    None
+}
+
 /// What was asked over one stream. Who waits gives up in time, so that it stays small.
 #[derive(Debug, Default)]
 struct Asked {
@@ -245,6 +270,21 @@ mod tests {
     use vt_router::elsewhere::{Unasked, asking};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_that_would_break_the_stream_is_refused_with_the_limit() {
+        let (elsewhere, mut line) = asking();
+        line.is_connected.send_replace(true);
+        let question = SessionQuestion {
+            user: "x".repeat(QUESTION_BYTES_MAX),
+            ..SessionQuestion::default()
+        };
+        let (answered, sent) = tokio::join!(elsewhere.ask(question), async {
+            refuse_if_too_large(line.questions.recv().await.unwrap())
+        });
+        assert!(sent.is_none());
+        assert!(answered.unwrap_err().to_string().contains("3 MiB"));
+    }
 
     #[tokio::test]
     async fn who_asks_hears_when_nobody_can_be_asked() {

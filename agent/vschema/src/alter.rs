@@ -5,6 +5,7 @@ mod apply;
 mod parse;
 
 use super::document::{AutoIncrement, ColumnVindex, VindexDefinition};
+use super::name::TableName;
 
 /// Ends the name of a lookup table that the router creates.
 pub const OWN_LOOKUP_SUFFIX: &str = "_vitrail_lookup";
@@ -69,6 +70,30 @@ pub enum VschemaChange {
 }
 
 impl VschemaChange {
+    /// The keyspaces in which the lookup table or sequence that it defines may lie. It opens that table to all users of
+    /// its own keyspace. A lookup table without a keyspace is in the vschema's own; a sequence without one may be in any
+    /// of `unsharded`.
+    pub fn opened_keyspaces(&self, unsharded: impl Iterator<Item = String>) -> Vec<String> {
+        let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
+        match self {
+            VschemaChange::CreateVindex { definition, .. }
+            | VschemaChange::AddColumnVindex {
+                definition: Some(definition),
+                ..
+            } => {
+                let table = definition.params.get("table");
+                Vec::from_iter(table.and_then(|it| keyspace_of(it)))
+            }
+            VschemaChange::AddAutoIncrement { auto_increment, .. } => {
+                match keyspace_of(&auto_increment.sequence) {
+                    Some(keyspace) => vec![keyspace],
+                    None => unsharded.collect(),
+                }
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// The table and the vindex, if it adds a lookup vindex whose table the router has to create.
     pub fn own_lookup(&self) -> Option<(&str, &str)> {
         let VschemaChange::AddColumnVindex {

@@ -23,6 +23,7 @@ mod compile;
 mod document;
 mod finding;
 mod json;
+pub mod limits;
 mod name;
 mod read;
 #[cfg(test)]

@@ -21,9 +21,9 @@ use crate::{
     },
     health::Health,
     log::{
-        apply::CHANGES_MAX,
+        apply::LARGE_CHANGES_MAX,
         codec,
-        command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
+        command::{Change, Command, LARGE_PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
         format,
         pending_schema::is_under_way,
         refusal::Refusal,
@@ -48,8 +48,10 @@ mod purge;
 mod records;
 mod replica_sets;
 pub mod restores;
+pub mod revocations;
 mod rules;
 mod sharded;
+pub mod sql_users;
 mod tablets;
 mod transaction_mode;
 mod users;
@@ -73,7 +75,7 @@ pub use vschema::{alter_vschema, apply_vschema, replace_vschema, vschema_change}
 
 /// Statements of one schema change.
 pub const STATEMENTS_MAX: usize = 4_096;
-/// Bytes of one schema change or of one table's vschema: one log entry must stay small.
+/// Bytes of one schema change.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 /// More than is added to the audit of an intent to say who asked for it.
 const CALLER_BYTES_MAX: usize = 1_024;
@@ -95,9 +97,9 @@ fn command(request_id: &str, changes: Vec<Change>, event: AuditEvent) -> Command
 /// What follows from many records may be more than one entry of the log holds: refused here, where all refusals are.
 fn whole(command: Command) -> Result<Command, Refusal> {
     let (count, bytes) = (command.changes.len(), codec::encode_command(&command).len());
-    if count > CHANGES_MAX || bytes + CALLER_BYTES_MAX > PROPOSAL_BYTES_MAX {
+    if count > LARGE_CHANGES_MAX || bytes + CALLER_BYTES_MAX > LARGE_PROPOSAL_BYTES_MAX {
         return refuse(format!(
-            "{count} records of {bytes} bytes would change, but the limit of one change is {CHANGES_MAX} records and {PROPOSAL_BYTES_MAX} bytes: \
+            "{count} records of {bytes} bytes would change, but the limit of one change is {LARGE_CHANGES_MAX} records and {LARGE_PROPOSAL_BYTES_MAX} bytes: \
              first remove tables from the vschema in several steps"
         ));
     }

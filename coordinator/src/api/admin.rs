@@ -24,10 +24,12 @@ use vt_proto::{
 use super::{
     caller, coordinators,
     definitions::{self, Change},
-    error, lost, prepared,
+    error,
+    large_vschemas::{ahead, with_id},
+    lost, prepared,
     routers::Routers,
     streams::Streams,
-    users, views,
+    users, viewers, views,
     write::{CONFLICTS_MAX, Written, write},
 };
 use crate::node::{Handle, NodeStatus};
@@ -367,6 +369,7 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::ListEventsRequest>,
     ) -> Result<Response<wire::ListEventsResponse>, Status> {
         let request = caller::take(request);
+        viewers::refuse_lookup_of_user(request.subject.starts_with("user/"))?;
         let look = move |core: &Core, _: &NodeStatus| views::events(core.state(), &request);
         self.read(false, look).await.map(Response::new)
     }
@@ -383,8 +386,12 @@ impl wire::admin_server::Admin for Admin {
         let verdict = verdict.unwrap_or_default();
         for statement in verdict.vschema_changes {
             let of = keyspace.clone();
+            let build = move |state: &State, now| {
+                intent::alter_vschema(state, &of, (&statement, "a schema change"), "", now)
+            };
+            let build = ahead(&self.node, 0, build).await?;
             let make = move |core: &Core, id: &str, now| {
-                intent::alter_vschema(core.state(), &of, (&statement, "a schema change"), id, now)
+                build(core.state(), now).map(|it| with_id(it, id))
             };
             let written = self.write(String::new(), make).await?;
             definitions::await_routers(&self.routers, written.revision).await;
@@ -451,15 +458,14 @@ impl wire::admin_server::Admin for Admin {
             replace,
         };
         let verdict = definitions::check(&self.node, &self.routers, &keyspace, change).await?;
-        let make = move |core: &Core, id: &str, now| {
-            let state = core.state();
-            let build = if replace {
-                intent::replace_vschema
-            } else {
-                intent::apply_vschema
-            };
-            build(state, &keyspace, tables.clone(), id, now)
+        let count = tables.len();
+        let build = move |state: &State, now| match replace {
+            true => intent::replace_vschema(state, &keyspace, tables.clone(), "", now),
+            false => intent::apply_vschema(state, &keyspace, tables.clone(), "", now),
         };
+        let build = ahead(&self.node, count, build).await?;
+        let make =
+            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
         let revision = self.write(request.request_id, make).await?.revision;
         if verdict.is_some() {
             definitions::await_routers(&self.routers, revision).await;
@@ -491,7 +497,9 @@ impl wire::admin_server::Admin for Admin {
         &self,
         request: Request<wire::ListUsersRequest>,
     ) -> Result<Response<wire::ListUsersResponse>, Status> {
-        users::list(&self.node, caller::take(request)).await
+        let request = caller::take(request);
+        viewers::refuse_lookup_of_user(!request.name.is_empty())?;
+        users::list(&self.node, request).await
     }
 
     async fn create_user(

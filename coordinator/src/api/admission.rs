@@ -18,7 +18,7 @@ use axum::{
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Status, transport::server::TcpConnectInfo};
 
-use super::error;
+use super::{error, roles::right};
 use crate::node::Handle;
 
 /// Calls of one connection that are worked on at a time: as many as profit from being written together.
@@ -30,13 +30,6 @@ const WAITING_PER_CONNECTION_MAX: usize = 64;
 const RUNNING_MAX: usize = 1_024;
 /// How long a call waits for its turn: beyond, its caller has better things to do than to wait.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The services whose calls pass here.
-const SERVICES: [&str; 4] = [
-    "/vitrail.v1.OnCall/",
-    "/vitrail.v1.Admin/",
-    "/vitrail.v1.Backups/",
-    "/vitrail.v1.Records/",
-];
 /// Where a caller says how long it waits.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 
@@ -53,14 +46,15 @@ pub(super) fn deadline_ms() -> Option<u64> {
         .flatten()
 }
 
-/// The step before the services: waits for the call's turn, and remembers until when its caller waits.
+/// For every call of an operator or a viewer: waits for the call's turn, and remembers until when its caller waits.
 pub(super) async fn admit(
     State(admission): State<Admission>,
     request: Request<Body>,
     next: Next,
 ) -> Response<Body> {
-    let path = request.uri().path();
-    if !SERVICES.iter().any(|service| path.starts_with(service)) {
+    // The table of roles says whose call it is, so that no service can be forgotten here.
+    let method = request.uri().path().trim_start_matches('/');
+    if !right(method).is_some_and(|(_, right)| right.audited()) {
         return next.run(request).await;
     }
     let deadline_ms = timeout_of(request.headers()).map(Handle::deadline_in);

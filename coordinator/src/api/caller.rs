@@ -1,5 +1,4 @@
-//! The identity of the current caller, for the audit log. It is carried with the task that serves the call, and decides
-//! nothing.
+//! The identity of the current caller, for the audit log. It is carried with the task that serves the call.
 
 use std::{
     net::IpAddr,
@@ -8,8 +7,11 @@ use std::{
 
 use tonic::Request;
 use vt_coordinator_core::log::command::{Command, RecordKey};
-use vt_proto::wire;
-use vt_tls::{listen::Peer, role::Role};
+use vt_proto::{ids::UserName, wire};
+use vt_tls::{
+    listen::Peer,
+    role::{Identity, Role},
+};
 
 /// Under this name an audit event says who asked for what it tells.
 pub const REQUESTED_BY: &str = "requested_by";
@@ -24,6 +26,8 @@ pub struct Call {
     method: &'static str,
     /// Why, where the caller was asked for that.
     pub reason: Option<String>,
+    /// The SQL user on whose behalf a router asks.
+    pub user: Option<UserName>,
     /// Its request id and what it is about, once the request has been read.
     noted: Mutex<(String, String)>,
 }
@@ -34,6 +38,7 @@ impl Call {
             peer,
             method,
             reason: None,
+            user: None,
             noted: Mutex::default(),
         }
     }
@@ -44,6 +49,11 @@ impl Call {
 
     pub fn address(&self) -> IpAddr {
         self.peer.address.ip().to_canonical()
+    }
+
+    /// None in plaintext.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.peer.identity.as_ref()
     }
 
     /// The role as it stands in the certificate.
@@ -67,12 +77,18 @@ impl Call {
     /// As audit events name the caller.
     pub fn who(&self) -> String {
         let space = if self.name().is_empty() { "" } else { " " };
+        let user = self.user.as_ref().map(|it| format!("user {it} through "));
         format!(
-            "{}{space}{} from {}",
+            "{}{}{space}{} from {}",
+            user.unwrap_or_default(),
             self.role(),
             self.name(),
             self.address()
         )
+    }
+
+    pub fn note(&self, request_id: String, subject: String) {
+        *self.noted.lock().unwrap_or_else(PoisonError::into_inner) = (request_id, subject);
     }
 
     /// Request id and subject.
@@ -91,16 +107,18 @@ pub async fn within<T>(call: Arc<Call>, serving: impl Future<Output = T>) -> T {
 pub fn take<T: Subject>(request: Request<T>) -> T {
     let message = request.into_inner();
     // Outside of a call, as in tests of a service alone, there is nobody to note it for.
-    let _ = CALL.try_with(|call| {
-        let note = (message.request_id().to_owned(), message.subject());
-        *call.noted.lock().unwrap_or_else(PoisonError::into_inner) = note;
-    });
+    let _ = CALL.try_with(|call| call.note(message.request_id().to_owned(), message.subject()));
     message
 }
 
 /// The call that is served here; none in tests of a service alone.
 pub fn current() -> Option<Arc<Call>> {
     CALL.try_with(Arc::clone).ok()
+}
+
+/// Whether the call that is served here is a viewer's.
+pub fn is_viewer() -> bool {
+    current().is_some_and(|call| !call.is_operator())
 }
 
 /// The same command, whose audit events say who asked for it.
@@ -204,6 +222,8 @@ subjects! {
     PlanSchemaChangeRequest: "keyspace" keyspace;
     StartWorkflowRequest: "keyspace" keyspace request_id;
     ChangeWorkflowRequest: "workflow" name request_id;
+    RevokeRequest: "revocation" id request_id;
+    ReinstateRequest: "revocation" id request_id;
     SetOnlineDdlRequest: "keyspace" keyspace request_id;
 }
 
@@ -218,6 +238,7 @@ impl Subject for wire::FollowServerRequest {
     }
 }
 
+impl Subject for wire::ListCertificatesRequest {}
 impl Subject for wire::ListCoordinatorsRequest {}
 impl Subject for wire::CoordinatorStatusRequest {}
 impl Subject for wire::BackupTopologyRequest {}

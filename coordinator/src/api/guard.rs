@@ -1,5 +1,5 @@
-//! Middleware in front of every service: checks the caller's role against the table of roles, and logs operators'
-//! calls. It changes no request or response.
+//! Middleware in front of every service: checks the caller's role against the table of roles, logs operators'
+//! calls, and hides from viewers what they may not see.
 
 use std::{sync::Arc, time::Instant};
 
@@ -17,6 +17,7 @@ use super::{
     admission::{Admission, admit},
     caller::{self, Call},
     roles::{Right, right},
+    viewers,
 };
 
 /// The log's part that audits; a filter can send it elsewhere or leave it out.
@@ -57,7 +58,22 @@ async fn guard(
     let serving = admit(admission, request, next);
     let response = caller::within(call.clone(), serving).await;
     write_down(&call, code(&response), began);
-    response
+    match call.is_operator() {
+        true => response,
+        false => response.map(|body| viewers::body(method, body)),
+    }
+}
+
+/// A change that a router asks for on behalf of an SQL user, with the same audit as an operator's.
+pub(super) async fn audited<T>(
+    call: Call,
+    serving: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let (call, began) = (Arc::new(call), Instant::now());
+    let outcome = caller::within(call.clone(), serving).await;
+    let code = outcome.as_ref().map_or_else(Status::code, |_| Code::Ok);
+    write_down(&call, code, began);
+    outcome
 }
 
 /// A call that the console makes for somebody, under the same roles and audit as one by gRPC.
@@ -68,20 +84,13 @@ pub async fn on_behalf(
     serving: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
     let (method, right) = right(method).ok_or_else(|| Status::unimplemented(method))?;
-    let (refused, began) = (refusal(&peer, right, method), Instant::now());
+    let refused = refusal(&peer, right, method);
     let mut call = Call::new(peer, method);
     call.reason = Some(reason.to_owned());
-    let call = Arc::new(call);
-    let outcome = match refused {
-        Some(refused) => Err(refused),
-        None => caller::within(call.clone(), serving).await,
-    };
-    write_down(
-        &call,
-        outcome.as_ref().map_or_else(Status::code, |()| Code::Ok),
-        began,
-    );
-    outcome
+    match refused {
+        Some(refused) => audited(call, async { Err(refused) }).await,
+        None => audited(call, serving).await,
+    }
 }
 
 /// Why this caller may not.
@@ -117,6 +126,7 @@ fn write_down(call: &Call, code: Code, began: Instant) {
         target: AUDIT,
         role = call.role(),
         name = call.name(),
+        user = call.user.as_ref().map(|it| it.as_str()),
         peer = %call.address(),
         method = call.method(),
         request_id,
@@ -124,6 +134,8 @@ fn write_down(call: &Call, code: Code, began: Instant) {
         reason = call.reason.as_deref(),
         code = ?code,
         duration_ms,
+        certificate = call.identity().map(|it| &*it.id),
+        link = call.identity().and_then(|it| it.link.as_deref()),
         "admin call"
     );
 }
@@ -141,6 +153,8 @@ mod tests {
                 role,
                 unit: role.map_or("clown", Role::as_str).into(),
                 name: "bo".into(),
+                id: "".into(),
+                link: None,
             }),
         }
     }

@@ -17,6 +17,7 @@ use super::{
     caller, error, require_leader,
     survey::Survey,
     table_audit::TableAudit,
+    viewers,
     write::{CONFLICTS_MAX, write},
 };
 use crate::{
@@ -110,7 +111,21 @@ impl OnCall {
         (service, keepers)
     }
 
-    fn status(&self, sight: Sight<'_>, about: &str) -> Result<wire::StatusView, Status> {
+    /// The findings of this moment, as the caller may read them.
+    pub fn findings(&self, sight: Sight<'_>, is_viewer: bool) -> Arc<Found> {
+        let found = self.board.look(sight);
+        match is_viewer {
+            true => Arc::new(found.reworded(viewers::finding)),
+            false => found,
+        }
+    }
+
+    fn status(
+        &self,
+        sight: Sight<'_>,
+        about: &str,
+        is_viewer: bool,
+    ) -> Result<wire::StatusView, Status> {
         let set = about
             .parse()
             .ok()
@@ -124,7 +139,7 @@ impl OnCall {
                 "there is no replica set, tablet or host {about}"
             )));
         }
-        let found = self.board.look(sight);
+        let found = self.findings(sight, is_viewer);
         let is_wanted = |it: &&Finding| {
             about.is_empty() || (set.is_some() && it.set == set) || tablets.contains(&it.subject)
         };
@@ -171,8 +186,10 @@ impl wire::on_call_server::OnCall for OnCall {
         if ask_hosts {
             tokio::join!(self.survey.ask_hosts(&self.board), self.audit.refresh());
         }
-        let look =
-            move |core: &Core, status: &NodeStatus| this.status(Sight { core, status }, &about);
+        let is_viewer = caller::is_viewer();
+        let look = move |core: &Core, status: &NodeStatus| {
+            this.status(Sight { core, status }, &about, is_viewer)
+        };
         self.node
             .read(true, look)
             .await

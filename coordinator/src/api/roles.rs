@@ -5,7 +5,7 @@ use vt_tls::role::Role;
 /// What a call does, which decides who may make it and whether it is audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// An operator looks.
+    /// An operator or a viewer looks. What a viewer gets of the answer is decided in `viewers`.
     Read,
     /// An operator changes something.
     Write,
@@ -99,6 +99,9 @@ pub const TABLE: &[(&str, Right)] = &[
     // Everything that operators see stands in it.
     ("vitrail.v1.Maintenance/BackupTopology", Right::Write),
     ("vitrail.v1.Maintenance/RestoreTopology", Right::Write),
+    ("vitrail.v1.Certificates/ListCertificates", Right::Read),
+    ("vitrail.v1.Certificates/Revoke", Right::Write),
+    ("vitrail.v1.Certificates/Reinstate", Right::Write),
     ("vitrail.v1.Records/Write", Right::Write),
     ("vitrail.v1.Records/Read", Right::Read),
     ("vitrail.v1.Records/Watch", Right::Read),
@@ -107,7 +110,6 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/GetStatus", Right::Read),
     ("vitrail.v1.OnCall/MayStop", Right::Read),
     ("vitrail.v1.OnCall/SetHold", Right::Write),
-    // A viewer gets no literals.
     ("vitrail.v1.OnCall/GetActivity", Right::Read),
     ("vitrail.v1.OnCall/KillSession", Right::Write),
     // An error of MySQL may quote a value.

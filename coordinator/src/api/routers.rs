@@ -1,42 +1,42 @@
-//! Relays requests between routers about their sessions: a request goes to all other connected routers, and their
-//! replies are returned together. The leader serves it, keeps only the open streams, and does not interpret what it
-//! relays.
+//! The leader's streams to routers. A request about sessions goes to all other connected routers, and their replies are
+//! returned together. What a router asks on behalf of an SQL user is checked and carried out in `sql_user`.
 
 use std::{
     collections::BTreeMap,
     pin::Pin,
-    str::FromStr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use prost::Message;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
+    sync::{Semaphore, mpsc, oneshot, watch},
     time::{Instant, timeout, timeout_at},
 };
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
-use vt_coordinator_core::{Core, intent, log::refusal::Refusal};
 use vt_proto::wire::{
     RouterAnswer, RouterMessage, RouterOrder, SessionAnswer, SessionAnswers, SessionQuestion,
     router_link_server::RouterLink, router_message, router_order, session_question::What,
 };
+use vt_tls::listen::Peer;
 
 use super::{
     deadlocks::Search,
-    definitions::await_routers,
     error,
     leadership::Leadership,
     outgoing::{Item, outgoing},
     require_cluster, require_leader,
     waiting::Waiting,
     workflows::Workflows,
-    write::{CONFLICTS_MAX, write},
 };
 use crate::node::{Handle, NodeStatus};
+
+mod sql_user;
+
+use sql_user::Asker;
 
 /// A router says its name at once, and takes what is sent to it.
 const TAKE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -46,6 +46,8 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 const LOGS_TIME_MAX: Duration = Duration::from_secs(10);
 /// Questions of one router that wait for answers.
 const ASKED_MAX: usize = 8;
+/// Requests of one router that the leader works on itself. Each session that waits for a workflow polls it.
+const CHANGES_MAX: usize = 256;
 /// Questions of others on their way to one router, and as many that wait for its answer.
 const ASKS_MAX: usize = 32;
 /// What is sent in one message; a caller takes 4 MiB. Rows beyond it are counted instead.
@@ -93,6 +95,9 @@ impl RouterLink for Links {
     ) -> Result<Response<Self::JoinStream>, Status> {
         let status = self.node.status();
         require_leader(&status.borrow())?;
+        let peer = request.extensions().get::<Peer>().cloned();
+        let peer =
+            peer.ok_or_else(|| Status::unauthenticated("the caller could not be identified"))?;
         let (outgoing, orders) = outgoing();
         let link = Link {
             node: self.node.clone(),
@@ -102,7 +107,9 @@ impl RouterLink for Links {
             status,
             incoming: request.into_inner(),
             outgoing: outgoing.clone(),
+            peer,
             asked: Arc::new(Semaphore::new(ASKED_MAX)),
+            changes: Arc::new(Semaphore::new(CHANGES_MAX)),
         };
         let (leadership, stop) = (self.leadership.clone(), self.stop.clone());
         tokio::spawn(async move {
@@ -128,8 +135,10 @@ struct Link {
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<RouterMessage>,
     outgoing: Outgoing,
-    /// Room for questions of this router.
+    peer: Peer,
+    /// Room for this router's questions to other routers, and to the leader.
     asked: Arc<Semaphore>,
+    changes: Arc<Semaphore>,
 }
 
 impl Link {
@@ -149,11 +158,19 @@ impl Link {
         };
         debug!(router = %name, "a router has connected");
         let mut joined = self.routers.join(name);
+        let asker = Arc::new(Asker {
+            node: self.node.clone(),
+            routers: self.routers.clone(),
+            workflows: self.workflows.clone(),
+            peer: self.peer.clone(),
+            link: joined.number,
+            file_users: Default::default(),
+        });
         let mut waiting = Waiting::<SessionAnswer, ASKS_MAX>::default();
         loop {
             tokio::select! {
                 heard = self.next() => match heard {
-                    Ok(router_message::What::Question(question)) => self.spread(joined.number, question),
+                    Ok(router_message::What::Question(question)) => self.spread(&asker, question),
                     Ok(router_message::What::Answer(answer)) => waiting.answered(answer.id, answer),
                     Ok(router_message::What::Router(_)) => {
                         return Status::invalid_argument("the router sent its name twice");
@@ -187,8 +204,8 @@ impl Link {
             .ok_or_else(|| Status::invalid_argument("the router sent an empty message"))
     }
 
-    /// Asks the others, beside the stream.
-    fn spread(&self, own: u64, question: SessionQuestion) {
+    /// Answers beside the stream.
+    fn spread(&self, asker: &Arc<Asker>, question: SessionQuestion) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
         if let Some(What::FindDeadlocks(_)) = question.what {
             self.deadlocks.start(&self.routers);
@@ -200,114 +217,36 @@ impl Link {
             drop(outgoing.try_send(order(router_order::What::Answers(answers))));
             return;
         }
-        if let Some(what @ (What::AlterVschema(_) | What::ChangeKeyspace(_))) = question.what {
-            let (node, routers, user) = (self.node.clone(), self.routers.clone(), question.user);
-            tokio::spawn(async move {
-                let answers = SessionAnswers {
-                    id,
-                    ..change(&node, &routers, what, user).await
-                };
-                let order = order(router_order::What::Answers(answers));
-                drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
-            });
-            return;
-        }
-        if let Some(What::Workflow(question)) = question.what {
-            let workflows = self.workflows.clone();
-            tokio::spawn(async move {
-                let answered = workflows.answer(question).await;
-                let answers = SessionAnswers {
-                    id,
-                    refused: answered.as_ref().err().map(|it| it.message().to_owned()),
-                    workflow: answered.ok(),
-                    ..SessionAnswers::default()
-                };
-                let order = order(router_order::What::Answers(answers));
-                drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
-            });
-            return;
-        }
-        // The leader alone may see logs and everybody's statements.
-        let what = question.what.filter(|it| {
-            !matches!(
-                it,
-                What::Inspect(_) | What::Check(_) | What::DeadlockVictim(_)
-            )
-        });
-        let question = SessionQuestion { what, ..question };
-        let room = Arc::clone(&self.asked).try_acquire_owned();
-        let asked = room.map(|room| (self.routers.ask_others(own, question), room));
+        let (room, limit) = match question.what {
+            Some(What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Workflow(_)) => {
+                (&self.changes, CHANGES_MAX)
+            }
+            _ => (&self.asked, ASKED_MAX),
+        };
+        let (room, asker) = (Arc::clone(room).try_acquire_owned(), Arc::clone(asker));
         tokio::spawn(async move {
-            let (answers, _room): (_, Option<OwnedSemaphorePermit>) = match asked {
-                Ok((asked, room)) => (gather(asked).await, Some(room)),
-                Err(_) => (refused(), None),
+            let answered = match &room {
+                Ok(_) => Box::pin(asker.answer(question)).await,
+                Err(_) => Err(Status::resource_exhausted(format!(
+                    "this router already has {limit} requests in progress"
+                ))),
             };
-            let answers = SessionAnswers { id, ..answers };
+            let answers = answered.unwrap_or_else(|status| SessionAnswers {
+                refused: Some(status.message().to_owned()),
+                ..SessionAnswers::default()
+            });
             // The router may have gone.
-            let order = order(router_order::What::Answers(answers));
+            let order = order(router_order::What::Answers(SessionAnswers {
+                id,
+                ..answers
+            }));
             drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
         });
     }
 }
 
-/// Changes a vschema or a keyspace as a router's client asked; its router has checked that the user may.
-async fn change(node: &Handle, routers: &Routers, what: What, user: String) -> SessionAnswers {
-    let refused = |reason: String| SessionAnswers {
-        refused: Some(reason),
-        ..SessionAnswers::default()
-    };
-    let is_vschema = matches!(what, What::AlterVschema(_));
-    let make = move |core: &Core, id: &str, now| match &what {
-        What::AlterVschema(change) => {
-            let asked = (change.statement.as_str(), user.as_str());
-            intent::alter_vschema(core.state(), &name(&change.keyspace)?, asked, id, now)
-        }
-        What::ChangeKeyspace(change) => {
-            let home = Some(&change.replica_set).filter(|it| !it.is_empty());
-            let home = home.map(|it| name(it)).transpose()?;
-            let asked = (home.as_ref(), user.as_str());
-            intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
-        }
-        _ => Err(Refusal::Invalid {
-            reason: "only routers can answer this request".to_owned(),
-        }),
-    };
-    match write(node, String::new(), CONFLICTS_MAX, make).await {
-        Ok(written) => {
-            if is_vschema {
-                // The router that asks waits only a little longer than a second in all.
-                let _ = timeout(
-                    ANSWER_TIME_MAX / 2,
-                    await_routers(routers, written.revision),
-                )
-                .await;
-            }
-            SessionAnswers {
-                is_done: true,
-                ..SessionAnswers::default()
-            }
-        }
-        Err(status) => refused(status.message().to_owned()),
-    }
-}
-
-fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
-    text.parse().map_err(|error: T::Err| Refusal::Invalid {
-        reason: error.to_string(),
-    })
-}
-
 fn order(what: router_order::What) -> Item<RouterOrder> {
     Box::new(Ok(RouterOrder { what: Some(what) }))
-}
-
-fn refused() -> SessionAnswers {
-    SessionAnswers {
-        refused: Some(format!(
-            "this router already has {ASKED_MAX} requests in progress"
-        )),
-        ..SessionAnswers::default()
-    }
 }
 
 /// A question to one router, and who waits for its answer.

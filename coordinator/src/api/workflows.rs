@@ -11,9 +11,14 @@ use vt_coordinator_core::{
     Core,
     intent::{
         self,
+        sql_users::SqlUser,
         workflows::{self as intents, check_start, draft},
     },
-    log::{command::RecordKey, refusal::Refusal},
+    log::{
+        command::{Command, RecordKey},
+        refusal::Refusal,
+        state::State,
+    },
     workflow::{self, Situation},
 };
 use vt_proto::{
@@ -32,6 +37,7 @@ use super::{
     caller,
     definitions::{self, Change},
     error,
+    large_vschemas::ahead,
     lost::ask,
     require_leader,
     routers::Routers,
@@ -97,6 +103,15 @@ fn kind_of(asked: Option<start_workflow_request::Kind>) -> Result<Kind, Status> 
     kind.map_err(|error| error::of_conversion(&error))
 }
 
+/// Of the workflows that a command writes.
+fn newest_id(command: &Command) -> Option<u64> {
+    let ids = command.changes.iter().filter_map(|it| match it.key {
+        RecordKey::Workflow(id) => Some(id),
+        _ => None,
+    });
+    ids.max()
+}
+
 fn questions(core: &Core, workflow: &Workflow) -> Result<Vec<Question>, Refusal> {
     let state = core.state();
     let question = |set: ReplicaSetName| {
@@ -126,9 +141,10 @@ impl Workflows {
         }
     }
 
-    /// For a client of a router.
+    /// For a client of a router, whose rights have been checked.
     pub(super) async fn answer(
         &self,
+        user: &SqlUser,
         question: wire::WorkflowQuestion,
     ) -> Result<wire::WorkflowAnswer, Status> {
         use wire::workflow_question::What as Asked;
@@ -139,8 +155,12 @@ impl Workflows {
         {
             Asked::List(request) => {
                 answer.workflows = self.list(request.name).await?;
-                // Vschemas are large, and no statement shows them.
-                answer.workflows.retain(|it| it.name.contains('.'));
+                answer.workflows.retain(|it| {
+                    it.workflow.as_ref().is_some_and(|it| {
+                        matches!(it.kind, Some(wire::workflow::Kind::AlterTable(_)))
+                            && user.may_alter_tables(&it.keyspace)
+                    })
+                });
             }
             Asked::Plan(request) => {
                 answer.check = Some(
@@ -353,11 +373,21 @@ impl Workflows {
             return Ok(wire::StartWorkflowResponse { id, check: None });
         }
         let (name, wanted, label) = (keyspace.clone(), kind.clone(), request.label.clone());
+        let drafting = move |state: &State, now| draft(state, &name, wanted.clone(), now);
+        // Only a new layout is drafted from nothing but the records that `ahead` watches.
+        let sharding = match &kind {
+            Kind::ShardKeyspace(it) if !it.is_split => {
+                Some(ahead(&self.node, it.vschema.len(), drafting.clone()).await?)
+            }
+            _ => None,
+        };
+        let early = sharding.clone();
         let asked = self.read(move |core, status| {
-            let workflow = Workflow {
-                label,
-                ..draft(core.state(), &name, wanted, status.now)?
+            let drafted = match early {
+                Some(early) => early(core.state(), status.now),
+                None => drafting(core.state(), status.now),
             };
+            let workflow = Workflow { label, ..drafted? };
             check_start(core.state(), core.health(), &workflow)?;
             Ok((questions(core, &workflow)?, workflow))
         });
@@ -368,28 +398,20 @@ impl Workflows {
             let (name, switch_wanted, label) =
                 (keyspace.clone(), request.switch_wanted, request.label);
             let make = move |core: &Core, request_id: &str, now| {
+                let drafted = match &sharding {
+                    Some(early) => early(core.state(), now),
+                    None => draft(core.state(), &name, kind.clone(), now),
+                };
                 let workflow = Workflow {
                     switch_wanted,
                     label: label.clone(),
-                    ..draft(core.state(), &name, kind.clone(), now)?
+                    ..drafted?
                 };
                 intents::start(core.state(), core.health(), workflow, request_id, now)
             };
             let written =
                 write(&self.node, request.request_id.clone(), CONFLICTS_MAX, make).await?;
-            let keys = written
-                .command
-                .iter()
-                .flat_map(|it| &it.changes)
-                .map(|it| &it.key);
-            let ids = keys.filter_map(|key| {
-                if let RecordKey::Workflow(id) = key {
-                    Some(*id)
-                } else {
-                    None
-                }
-            });
-            id = match ids.max() {
+            id = match written.command.as_ref().and_then(newest_id) {
                 Some(id) => id,
                 None => self
                     .started(&request.request_id, &keyspace)

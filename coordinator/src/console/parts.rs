@@ -140,6 +140,7 @@ pub fn events(
         .events
         .iter()
         .rev()
+        .map(|(number, event)| (number, view.event(event)))
         .filter(|(_, event)| wanted(event))
         .take(count);
     table(

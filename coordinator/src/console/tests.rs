@@ -8,13 +8,20 @@ use vt_coordinator_core::{
     event::Now,
     failover::membership::forming_set,
     findings::findings,
+    intent,
     log::state::{State, Versioned},
 };
 use vt_proto::{
     epoch::Revision,
-    topology::{AuditEvent, Endpoint, Tablet, TabletKind},
+    ids::KeyspaceName,
+    topology::{
+        AuditEvent, Endpoint, Keyspace, SchemaChange, SchemaChangeStatus, Tablet, TabletKind,
+    },
+    user::{PasswordHashes, User},
     wire::{BusySession, StatementKind},
+    workflow::{Kind, Workflow},
 };
+use vt_tls::role::Identity;
 
 use super::*;
 use crate::board::{
@@ -198,6 +205,75 @@ fn strangers_see_the_first_page_and_nobody_acts_without_a_leader() {
         let pages = render(&core(3), is_leader, &visitor, &paths);
         assert_eq!(Vec::from_iter(pages.iter().map(|it| it.status)), expected);
         assert_eq!(pages[0].html.contains("No leading coordinator"), !is_leader);
+    }
+}
+
+#[test]
+fn only_operators_see_users_and_errors_of_mysql() {
+    let (mut state, revision) = (core(3).state().clone(), Revision(1));
+    state.format = vt_coordinator_core::log::format::NEWEST;
+    let shop: KeyspaceName = "shop".parse().unwrap();
+    let value = Keyspace::new(shop.clone());
+    state
+        .keyspaces
+        .insert(shop.clone(), Versioned { revision, value });
+    let statement = "ALTER TABLE t ADD c CHAR(9) DEFAULT 'secret'".to_owned();
+    let value = SchemaChange {
+        id: 1,
+        keyspace: shop.clone(),
+        statements: vec![statement.clone()],
+        status: SchemaChangeStatus::Failed {
+            error: "secret".to_owned(),
+        },
+    };
+    state
+        .schema_changes
+        .insert(1, Versioned { revision, value });
+    let table = "t".to_owned();
+    let mut value = Workflow::new(1, shop, Kind::AlterTable { table, statement }, 0);
+    value.error = Some("Duplicate entry 'secret'".to_owned());
+    state.workflows.insert(1, Versioned { revision, value });
+    let value = User {
+        name: "secret".parse().unwrap(),
+        password: PasswordHashes::HIDDEN,
+        grants: Default::default(),
+        connections_max: None,
+        statements_per_second_max: None,
+        certificate: None,
+    };
+    let created = intent::create_user(&state, value.clone(), "1", Now::default()).unwrap();
+    state.events.push(3, created.events[0].clone());
+    state
+        .users
+        .insert(value.name.clone(), Versioned { revision, value });
+
+    let holder = |role| {
+        Visitor::Holder(Identity {
+            role: Some(role),
+            unit: "".into(),
+            name: "bo".into(),
+            id: "".into(),
+            link: None,
+        })
+    };
+    let paths = [
+        "/",
+        "/keyspace/shop",
+        "/workflows",
+        "/users",
+        "/events",
+        "/event/3",
+    ];
+    let core = Core::new(state);
+    for (visitor, is_shown) in [
+        (holder(Role::Operator), true),
+        (holder(Role::Viewer), false),
+        (Visitor::Unknown, false),
+    ] {
+        for (page, path) in render(&core, true, &visitor, &paths).iter().zip(paths) {
+            assert!(page.status == 200 || visitor == Visitor::Unknown, "{path}");
+            assert_eq!(page.html.contains("secret"), is_shown, "{path}");
+        }
     }
 }
 

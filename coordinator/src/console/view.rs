@@ -1,16 +1,19 @@
 //! The data from which a page is rendered, and the type of a rendered page.
 
+use std::borrow::Cow;
+
 use maud::Markup;
 use vt_coordinator_core::{backup::Stocktaking, findings::Sight, log::state::State};
 use vt_proto::{
     ids::ReplicaSetName,
     text::duration_text,
+    topology::AuditEvent,
     wire::{ActivityView, PageRequest},
 };
 use vt_tls::role::{Identity, Role};
 
 use crate::{
-    api::table_sizes::Sizes,
+    api::{table_sizes::Sizes, viewers},
     board::{Found, history::History},
 };
 
@@ -23,6 +26,19 @@ pub enum Visitor {
     Holder(Identity),
 }
 
+impl Visitor {
+    /// Others see no values of rows and no names of SQL users.
+    pub fn sees_all(&self) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::Local => true,
+            Self::Holder(holder) => holder.role == Some(Role::Operator),
+        }
+    }
+}
+
+/// `found` and `activity` have only what the visitor may see. Text from the state passes through [`View::private`],
+/// [`View::sql`] or [`View::event`].
 pub struct View<'a> {
     pub sight: Sight<'a>,
     pub found: &'a Found,
@@ -64,9 +80,29 @@ impl<'a> View<'a> {
     }
 
     pub fn may_act(&self) -> bool {
-        let is_operator =
-            matches!(&self.visitor, Visitor::Holder(it) if it.role == Some(Role::Operator));
-        self.sight.status.is_leader && (is_operator || self.visitor == Visitor::Local)
+        self.sight.status.is_leader && self.visitor.sees_all()
+    }
+
+    /// For text that may have a value of a row or the name of an SQL user, such as an error of MySQL.
+    pub fn private<'t>(&self, text: &'t str) -> &'t str {
+        match self.visitor.sees_all() {
+            true => text,
+            false => viewers::HIDDEN,
+        }
+    }
+
+    pub fn sql(&self, text: &str) -> String {
+        match self.visitor.sees_all() {
+            true => text.to_owned(),
+            false => viewers::statement(text),
+        }
+    }
+
+    pub fn event(&self, event: &'a AuditEvent) -> Cow<'a, AuditEvent> {
+        match self.visitor.sees_all() {
+            true => Cow::Borrowed(event),
+            false => Cow::Owned(viewers::event(event)),
+        }
     }
 
     /// Whether the filter lets a row with these words through.

@@ -8,12 +8,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Response, Status};
 use tracing::info;
+use vt_coordinator_core::log::command::LARGE_PROPOSAL_BYTES_MAX;
 use vt_proto::wire::{MemberMessage, RaftStreamEnd, raft_transport_client::RaftTransportClient};
 
 use crate::{dial::Dialer, metrics::Metrics};
 
-/// Bytes of one message: an append message of raft, with room; snapshots come in chunks.
-pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Bytes of one message: an append message of raft with the largest entry, and room; snapshots come in chunks.
+pub const MESSAGE_BYTES_MAX: usize = LARGE_PROPOSAL_BYTES_MAX + (4 << 20);
 /// Messages that wait for one member; more than its inflight window, so that only a stuck one loses any.
 const OUTBOX_MAX: usize = 1_024;
 /// Messages between the queue and the connection: hand-over only.

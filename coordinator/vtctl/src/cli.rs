@@ -113,6 +113,10 @@ mod tests {
             "pki rotate ca --ca-cert a --ca-key b",
             "pki rotate finish",
             "pki show -o json",
+            "certificate revoke pki/issued/operator-ann --reason stolen",
+            "certificate list -o json",
+            "console",
+            "console revoke",
             "local up --plaintext",
         ] {
             let words = std::iter::once("vtctl").chain(line.split(' '));

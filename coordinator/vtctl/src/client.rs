@@ -12,7 +12,8 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 use vt_proto::wire::{
-    admin_client::AdminClient, backups_client::BackupsClient, on_call_client::OnCallClient,
+    admin_client::AdminClient, backups_client::BackupsClient,
+    certificates_client::CertificatesClient, on_call_client::OnCallClient,
     records_client::RecordsClient, workflows_client::WorkflowsClient,
 };
 use vt_tls::{
@@ -143,6 +144,21 @@ impl Client {
     {
         let api =
             |channel| WorkflowsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.send(request, |channel, request| send(api(channel), request))
+            .await
+    }
+
+    /// The same for the API of certificates.
+    pub async fn call_certificates<Q: Clone, A, R>(
+        &mut self,
+        request: Q,
+        send: impl Fn(CertificatesClient<Channel>, Request<Q>) -> R,
+    ) -> Result<A, Failure>
+    where
+        R: Future<Output = Result<Response<A>, Status>>,
+    {
+        let api =
+            |channel| CertificatesClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         self.send(request, |channel, request| send(api(channel), request))
             .await
     }

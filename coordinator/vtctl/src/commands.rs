@@ -7,6 +7,7 @@ use crate::global::Global;
 
 pub mod archive;
 pub mod backup;
+pub mod certificate;
 pub mod cluster;
 pub mod completions;
 pub mod console;
@@ -51,8 +52,8 @@ pub enum Command {
     /// Keys: q quits, s changes the sort order, / filters, k kills a session after confirmation. If the output is not a
     /// terminal, one screen is printed as plain text.
     Top,
-    /// Print a link that signs you in to the web console
-    Console,
+    /// Print a link that signs you in to the web console, or revoke one
+    Console(console::Arguments),
     /// Pause the failovers of a replica set for a while
     Hold(hold::Arguments),
     /// Write the state of the cluster and its logs into one archive, without secrets
@@ -135,6 +136,9 @@ pub enum Command {
     Vschema(vschema::Command),
     /// Manage the TLS certificates of programs and people
     Pki(pki::Arguments),
+    /// Revoke a certificate, and list those that are connected or revoked
+    #[command(subcommand)]
+    Certificate(certificate::Command),
     /// Run SQL through a router
     Sql(sql::Arguments),
     /// Show statement statistics from the routers, or record a workload
@@ -157,7 +161,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::Hold(arguments) => hold::run(arguments, global).await,
         Command::SupportBundle(arguments) => support_bundle::run(arguments, global).await,
         Command::Top => top::run(global).await,
-        Command::Console => console::run(global).await,
+        Command::Console(arguments) => console::run(arguments, global).await,
+        Command::Certificate(command) => certificate::run(command, global).await,
         Command::Local(command) => local::run(command, global).await,
         Command::Cluster(command) => cluster::run(&command, global).await,
         Command::Coordinator(command) => coordinator::run(command, global).await,

@@ -17,6 +17,8 @@ pub const FORMAT: &str = "vitrail-topology-1";
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 /// The same where it has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
+/// The same where it has revocations.
+pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -59,6 +61,33 @@ pub struct Topology {
     /// The old servers that replica sets follow, as host:port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub follows: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revocations: Vec<Revocation>,
+}
+
+/// A revoked certificate or console link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Revocation {
+    pub id: String,
+    pub holder: String,
+    pub reason: String,
+    pub revoked_unix_ms: u64,
+    /// Only for a console link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link_ends_unix_ms: Option<u64>,
+}
+
+impl From<wire::Revocation> for Revocation {
+    fn from(it: wire::Revocation) -> Self {
+        Self {
+            id: it.id,
+            holder: it.holder,
+            reason: it.reason,
+            revoked_unix_ms: it.revoked_unix_ms,
+            link_ends_unix_ms: it.link_ends_unix_ms,
+        }
+    }
 }
 
 /// Without a password: coordinators give none away.
@@ -256,6 +285,9 @@ impl Topology {
         {
             FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
         }
+        if !topology.revocations.is_empty() {
+            FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
+        }
         topology
     }
 
@@ -314,6 +346,7 @@ impl Topology {
                     .insert(it.replica_set, format!("{host}:{port}"));
             }
             Value::Workflow(it) => self.workflows.push(it.into()),
+            Value::Revocation(it) => self.revocations.push(it.into()),
             Value::Store(it) => self.stores.push(it.into()),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),

@@ -65,6 +65,7 @@ impl From<&RoutingSnapshot> for wire::RoutingSnapshot {
             keyspaces: messages(&snapshot.keyspaces),
             replica_sets: messages(&snapshot.replica_sets),
             users: messages(&snapshot.users),
+            revoked: snapshot.revoked.to_vec(),
         }
     }
 }
@@ -130,6 +131,10 @@ impl From<&RoutingDelta> for wire::RoutingDelta {
             removed_replica_sets: texts(&delta.removed_replica_sets),
             users: messages(&delta.users),
             removed_users: texts(&delta.removed_users),
+            revoked: delta
+                .revoked
+                .as_ref()
+                .map(|ids| wire::RevokedIds { ids: ids.to_vec() }),
         }
     }
 }
@@ -163,6 +168,7 @@ impl TryFrom<wire::RoutingDelta> for RoutingDelta {
             removed_replica_sets: names("removed_replica_sets", &delta.removed_replica_sets)?,
             users: routes("users", delta.users, |user: &User| &user.name)?,
             removed_users: names("removed_users", &delta.removed_users)?,
+            revoked: delta.revoked.map(|it| it.ids.into()),
         })
     }
 }
@@ -186,6 +192,7 @@ impl TryFrom<wire::RoutingSnapshot> for RoutingSnapshot {
                 |route: &ReplicaSetRoute| &route.name,
             )?,
             users: routes("users", snapshot.users, |user: &User| &user.name)?,
+            revoked: snapshot.revoked.into(),
         })
     }
 }
@@ -439,6 +446,7 @@ mod tests {
                 transaction_mode: None,
                 handovers: Vec::new(),
             })],
+            revoked: ["0f".repeat(16)].into(),
             users: vec![Arc::new(User {
                 name: "app".parse().unwrap(),
                 password: PasswordHashes::HIDDEN,

@@ -23,6 +23,8 @@ pub struct RoutingDelta {
     /// New and changed ones, in order of their names.
     pub users: Vec<Arc<User>>,
     pub removed_users: Vec<UserName>,
+    /// The whole list, if it has changed.
+    pub revoked: Option<Arc<[String]>>,
 }
 
 /// News for routers: the whole state, and what leads to it from the one before.
@@ -63,6 +65,7 @@ impl RoutingDelta {
             removed_replica_sets,
             users,
             removed_users,
+            revoked: (from.revoked != to.revoked).then(|| to.revoked.clone()),
         }
     }
 
@@ -72,9 +75,10 @@ impl RoutingDelta {
         let first = deltas.next()?;
         let (mut keyspaces, mut replica_sets) = (BTreeMap::new(), BTreeMap::new());
         let mut users = BTreeMap::new();
-        let mut to = first.to;
+        let (mut to, mut revoked) = (first.to, None);
         for delta in std::iter::once(first).chain(deltas) {
             to = delta.to;
+            revoked = delta.revoked.clone().or(revoked);
             let (changed, removed) = (&delta.keyspaces, &delta.removed_keyspaces);
             keyspaces.extend(removed.iter().map(|name| (name, None)));
             keyspaces.extend(changed.iter().map(|route| (&route.name, Some(route))));
@@ -97,6 +101,7 @@ impl RoutingDelta {
             removed_replica_sets,
             users,
             removed_users,
+            revoked,
         })
     }
 
@@ -108,6 +113,7 @@ impl RoutingDelta {
             && self.removed_replica_sets.is_empty()
             && self.users.is_empty()
             && self.removed_users.is_empty()
+            && self.revoked.is_none()
     }
 }
 
@@ -144,6 +150,7 @@ impl RoutingSnapshot {
             users: replaced(&self.users, &delta.users, &delta.removed_users, |user| {
                 &user.name
             }),
+            revoked: delta.revoked.as_ref().unwrap_or(&self.revoked).clone(),
         })
     }
 }
@@ -272,6 +279,7 @@ mod tests {
                 health: 0,
             },
             users: users.map(user).collect(),
+            revoked: Arc::default(),
             keyspaces,
             replica_sets,
         }

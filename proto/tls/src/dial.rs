@@ -12,13 +12,17 @@ use std::{
 use hyper_util::rt::TokioIo;
 use rustls::{AlertDescription, CertificateError, pki_types::ServerName};
 use tokio::{io::AsyncBufReadExt, net::TcpStream, task::spawn_blocking, time::timeout};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::TlsConnector;
 use tonic::{
     codegen::{Service, http::Uri},
     transport::{Channel, Endpoint},
 };
 
-use crate::{files::TlsFiles, live::Live, trust::WrongRole};
+use crate::{files::TlsFiles, live::Live, role::Leaf, trust::WrongRole};
+
+mod stream;
+
+use stream::{REVOKED, Stream};
 
 /// Name look-up, connection and handshake, where the caller's endpoint has no limit of its own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,7 +82,7 @@ struct Connector {
 }
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<Connection>> + Send>>;
-type Connection = TokioIo<TlsStream<TcpStream>>;
+type Connection = TokioIo<Stream>;
 
 impl Service<Uri> for Connector {
     type Response = Connection;
@@ -120,7 +124,25 @@ pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
     if stream.fill_buf().await?.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(TokioIo::new(stream))
+    let presented = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
+    let leaf = Leaf::read(presented.map_or(&[][..], |it| &it[..])).map_err(io::Error::other)?;
+    Ok(TokioIo::new(Stream::new(
+        stream,
+        leaf.identity.id,
+        loaded.revoked.clone(),
+    )))
+}
+
+/// The id of the certificate that the coordinator at `host:port` presents now. None if it cannot be reached in time, or
+/// if one side refuses the other.
+pub async fn presented_id(address: &str, live: &Live, limit: Duration) -> Option<Arc<str>> {
+    let uri = format!("http://{address}").parse().ok()?;
+    let opened = timeout(limit, open(Keys::Live(live.clone()), uri)).await;
+    Some(opened.ok()?.ok()?.into_inner().id)
 }
 
 /// What an error of a channel means, in words.
@@ -167,6 +189,10 @@ fn of_rustls(error: &rustls::Error) -> DialError {
                 "the client certificate has expired: create a new one with `vtctl pki rotate`"
                     .to_owned()
             }
+            AlertDescription::CertificateRevoked => {
+                "the client certificate is revoked: create a new one with `vtctl pki rotate ROLE NAME`"
+                    .to_owned()
+            }
             other => format!("the server refused the connection: {other:?}"),
         }),
         rustls::Error::InvalidCertificate(why) => refused(of_certificate(why)),
@@ -190,6 +216,7 @@ fn of_certificate(why: &CertificateError) -> String {
             "the server's certificate has expired: create a new one with `vtctl pki rotate`"
                 .to_owned()
         }
+        CertificateError::Revoked => REVOKED.to_owned(),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             format!("the server's certificate does not match its host name: {why}")
         }

@@ -20,7 +20,7 @@ use rustls::{
 
 use crate::{
     role::{Leaf, Role},
-    trust::CoordinatorOnly,
+    trust::{CoordinatorOnly, Revoked, UnrevokedClients},
 };
 
 /// A certificate chain or a bundle of CAs is far smaller; what is larger was named by mistake.
@@ -74,6 +74,8 @@ pub struct Loaded {
     pub client: Arc<ClientConfig>,
     /// For those who dial MySQL servers: the CA vouches for the host's name, and no role is asked for.
     pub servers: Arc<ClientConfig>,
+    /// What `mutual`, `client` and tickets refuse. It stays the same list when the files are read again.
+    pub revoked: Revoked,
     clients: Arc<dyn ClientCertVerifier>,
     pub(crate) contents: Contents,
 }
@@ -96,6 +98,14 @@ impl TlsFiles {
 
     /// Checks contents and builds from them.
     pub fn build(&self, contents: Contents) -> Result<Loaded, TlsError> {
+        self.build_with(contents, Revoked::default())
+    }
+
+    pub(crate) fn build_with(
+        &self,
+        contents: Contents,
+        revoked: Revoked,
+    ) -> Result<Loaded, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let chain = certificates(&self.certificate, &contents.certificate)?;
         let leaf = Leaf::read(&chain[0]).map_err(|what| unusable(&self.certificate, what))?;
@@ -120,6 +130,8 @@ impl TlsFiles {
             .build()
             .map_err(|error| no_verifier(&error))?;
         self.check_own(clients.as_ref(), &chain)?;
+        let clients: Arc<dyn ClientCertVerifier> =
+            Arc::new(UnrevokedClients(clients, revoked.clone()));
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
             .build()
             .map_err(|error| no_verifier(&error))?;
@@ -135,7 +147,10 @@ impl TlsFiles {
             mutual: own.server(Some(clients.clone())).map_err(refused)?,
             server_only: own.server(None).map_err(refused)?,
             servers: own.to_servers(servers.clone()).map_err(refused)?,
-            client: own.client(CoordinatorOnly(servers)).map_err(refused)?,
+            client: own
+                .client(CoordinatorOnly(servers, revoked.clone()))
+                .map_err(refused)?,
+            revoked,
             clients,
             contents,
         })

@@ -4,7 +4,7 @@
 use std::{
     future::poll_fn,
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -27,7 +27,7 @@ use crate::{
     files::Loaded,
     live::{CHECK_PERIOD, Live},
     metrics::TlsMetrics,
-    role::{Leaf, Role},
+    role::{Identity, Leaf, Role},
 };
 
 pub use connection::{Connection, Peer};
@@ -59,8 +59,20 @@ pub enum Mode {
 pub struct Incoming {
     ready: mpsc::Receiver<Connection>,
     local: SocketAddr,
+    gate: Arc<Gate>,
     /// Holds the port; goes on while somebody asks for the next connection.
     accepting: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+/// Tells who is connected to a listener.
+#[derive(Clone)]
+pub struct Holders(Arc<Gate>);
+
+impl Holders {
+    /// One entry for each open connection that has a certificate.
+    pub fn all(&self) -> Vec<(Identity, IpAddr)> {
+        self.0.holders()
+    }
 }
 
 impl Incoming {
@@ -77,7 +89,7 @@ impl Incoming {
         let gate = Gate::new(limits, metrics.connections(name));
         let door = Door {
             mode,
-            gate,
+            gate: gate.clone(),
             name,
             metrics,
             ready: sender,
@@ -85,8 +97,13 @@ impl Incoming {
         Ok(Self {
             ready,
             local,
+            gate,
             accepting: Box::pin(Arc::new(door).run(listener)),
         })
+    }
+
+    pub fn holders(&self) -> Holders {
+        Holders(self.gate.clone())
     }
 
     fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<Connection> {
@@ -146,6 +163,8 @@ impl Door {
             Mode::Mutual(live) => Some(live.clone()),
             Mode::Plaintext | Mode::ServerOnly(_) => None,
         };
+        let revoked = live.as_ref().map(Live::revoked).unwrap_or_default();
+        let mut revocations = revoked.changes();
         loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {
@@ -156,7 +175,8 @@ impl Door {
                     }
                 },
                 Some(_) = handshakes.join_next() => {}
-                _ = sweep.tick() => self.end(self.gate.expired()),
+                _ = sweep.tick() => self.end(self.gate.expired_or_in(&revoked)),
+                Ok(()) = revocations.changed() => self.end(self.gate.expired_or_in(&revoked)),
                 loaded = newer(&mut live) => self.end(self.gate.no_longer_accepted(&loaded)),
             }
         }
@@ -245,9 +265,15 @@ impl Door {
             let ended = CancellationToken::new();
             slot.hold(Held {
                 chain,
+                identity: leaf.identity.clone(),
+                address: address.ip().to_canonical(),
                 expires_unix_s: leaf.expires_unix_s,
                 ended: ended.clone(),
             });
+            // It may have been revoked since the handshake checked it.
+            if loaded.revoked.contains(&leaf.identity.id) {
+                ended.cancel();
+            }
             ended
         });
         let peer = Peer { address, identity };
@@ -263,7 +289,7 @@ impl Door {
         warn!(
             listener = self.name,
             count = connections.len(),
-            "closing connections whose certificates have expired or whose CA is no longer trusted"
+            "closing connections whose certificates have expired, are revoked, or have a CA that is no longer trusted"
         );
         for connection in connections {
             connection.cancel();

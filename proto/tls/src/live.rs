@@ -10,6 +10,7 @@ use crate::{
     files::{Loaded, TlsError, TlsFiles},
     metrics::TlsMetrics,
     role::Role,
+    trust::Revoked,
 };
 
 /// How soon changed files are noticed.
@@ -48,6 +49,11 @@ impl Live {
     /// What is in use now.
     pub fn current(&self) -> Arc<Loaded> {
         self.newest.borrow().clone()
+    }
+
+    /// The certificates and console links that this daemon refuses.
+    pub fn revoked(&self) -> Revoked {
+        self.newest.borrow().revoked.clone()
     }
 
     /// Returns once something newer than what was seen last is in use; never if nothing will be.
@@ -91,7 +97,7 @@ impl Watcher {
             if contents == used.contents {
                 return Ok(None);
             }
-            let loaded = files.build(contents)?;
+            let loaded = files.build_with(contents, used.revoked.clone())?;
             loaded.require(&files, role)?;
             Ok(Some(loaded))
         };

@@ -12,6 +12,7 @@ use rustls::pki_types::{
     CertificateDer,
     pem::{self, PemObject},
 };
+use sha2::{Digest, Sha256};
 use x509_parser::{
     certificate::X509Certificate,
     extensions::{GeneralName, ParsedExtension},
@@ -71,6 +72,16 @@ pub struct Identity {
     /// The OU as it stands there, for messages.
     pub unit: Arc<str>,
     pub name: Arc<str>,
+    /// Names the certificate when it is revoked. It is made from the public key and not from the whole certificate,
+    /// because anybody can rewrite an ECDSA signature so that it has other bytes and is still valid.
+    pub id: Arc<str>,
+    /// The id of the console link through which a browser acts for the holder.
+    pub link: Option<Arc<str>>,
+}
+
+/// The first half of the SHA-256 of these bytes, in hex.
+pub(crate) fn id_of(bytes: &[u8]) -> Arc<str> {
+    format!("{:x}", Sha256::digest(bytes))[..32].into()
 }
 
 impl fmt::Display for Identity {
@@ -114,6 +125,8 @@ impl Leaf {
                 role,
                 unit: units.join("+").into(),
                 name: name.unwrap_or_default().into(),
+                id: id_of(certificate.public_key().raw),
+                link: None,
             },
             hosts: hosts(&certificate),
             starts_unix_s: certificate.validity().not_before.timestamp(),

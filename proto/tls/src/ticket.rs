@@ -1,24 +1,43 @@
 //! Tickets let a browser act for the holder of a certificate for a few hours. The holder signs the expiry time with its
-//! key. Any coordinator can verify that against its CAs, and stores nothing.
+//! key. Any coordinator can verify that against its CAs, and stores only which tickets are revoked.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use rustls::{crypto::aws_lc_rs, pki_types::CertificateDer};
 
 use crate::{
     files::{Loaded, unix_now_s},
-    role::{Identity, Leaf},
+    role::{Identity, Leaf, id_of},
 };
 
 /// One shift.
 pub const LASTS_S: i64 = 12 * 3_600;
 /// By so much the signer's clock may be ahead.
 const SKEW_S: i64 = 600;
+/// No ticket that is accepted now lasts longer.
+pub const LASTS_S_MAX: i64 = LASTS_S + SKEW_S;
 /// What a cookie holds.
 const BYTES_MAX: usize = 4_000;
 
 /// No handshake of TLS signs such a text.
 fn message(ends_unix_s: i64) -> String {
     format!("vitrail console ticket 1, until {ends_unix_s}")
+}
+
+/// The id comes from what the signature proves and not from the ticket's text, which has many valid spellings.
+fn identity(ends_unix_s: i64, signer: &[u8]) -> Option<Identity> {
+    let holder = Leaf::read(signer).ok()?.identity;
+    let link = format!("{}, of {}", message(ends_unix_s), holder.id);
+    Some(Identity {
+        link: Some(id_of(link.as_bytes())),
+        ..holder
+    })
+}
+
+/// Whose ticket it claims to be, and its id. Nothing is verified.
+pub fn describe(ticket: &str) -> Option<Identity> {
+    let mut parts = ticket.split('.');
+    let ends = parts.next()?.parse().ok()?;
+    identity(ends, &BASE64.decode(parts.nth(1)?).ok()?)
 }
 
 impl Loaded {
@@ -45,12 +64,11 @@ impl Loaded {
         Some(parts.join("."))
     }
 
-    /// Who signed a ticket, if it lasts and that certificate is accepted.
+    /// Who signed a ticket, if it lasts, is not revoked, and that certificate is accepted.
     pub fn holder_of(&self, ticket: &str) -> Option<Identity> {
         let mut parts = ticket.split('.');
         let ends: i64 = parts.next()?.parse().ok()?;
-        if ticket.len() > BYTES_MAX
-            || !(0..=LASTS_S + SKEW_S).contains(&ends.checked_sub(unix_now_s())?)
+        if ticket.len() > BYTES_MAX || !(0..=LASTS_S_MAX).contains(&ends.checked_sub(unix_now_s())?)
         {
             return None;
         }
@@ -69,7 +87,8 @@ impl Loaded {
                 .verify_signature(**it, message(ends).as_bytes(), &signature)
                 .is_ok()
         })?;
-        Some(Leaf::read(leaf).ok()?.identity)
+        let holder = identity(ends, leaf)?;
+        (!self.revoked.contains(holder.link.as_ref()?)).then_some(holder)
     }
 }
 
@@ -93,8 +112,8 @@ mod tests {
         );
         let good = operator.ticket().unwrap();
         assert_eq!(
-            server.holder_of(&good),
-            Some(operator.leaf.identity.clone())
+            server.holder_of(&good).unwrap().id,
+            operator.leaf.identity.id
         );
         let viewer = holder(&ca, "viewer", 600).ticket().unwrap();
         for (what, ticket) in [
@@ -124,5 +143,34 @@ mod tests {
         ] {
             assert_eq!(server.holder_of(&ticket), None, "{what}");
         }
+    }
+
+    #[test]
+    fn a_revoked_ticket_is_refused_in_every_spelling() {
+        let (ca, dir) = (Ca::new(), tempfile::tempdir().unwrap());
+        let holder = |role| {
+            ca.leaf(role, "x", &[], 600)
+                .write(dir.path(), &[&ca])
+                .load()
+                .unwrap()
+        };
+        let (server, operator, ends) =
+            (holder("coordinator"), holder("operator"), unix_now_s() + 60);
+        let [first, signed_again, later] =
+            [ends, ends, ends + 1].map(|it| operator.ticket_until(it).unwrap());
+        let padded = format!("+0{first}");
+        assert!(server.holder_of(&padded).is_some());
+
+        let link = describe(&first).unwrap().link.unwrap();
+        server.revoked.replace([link.to_string()].into());
+        for ticket in [&first, &signed_again, &padded] {
+            assert_eq!(server.holder_of(ticket), None);
+        }
+        assert!(server.holder_of(&later).is_some());
+
+        server
+            .revoked
+            .replace([operator.leaf.identity.id.to_string()].into());
+        assert_eq!(server.holder_of(&later), None);
     }
 }

@@ -12,11 +12,16 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-use crate::role::{Leaf, Role};
+use crate::role::Role;
 
-/// Checks as usual, then the role.
+mod revoked;
+
+pub use revoked::Revoked;
+pub(crate) use revoked::UnrevokedClients;
+
+/// Checks as usual, then the list of revoked certificates and the role.
 #[derive(Debug)]
-pub struct CoordinatorOnly(pub Arc<WebPkiServerVerifier>);
+pub struct CoordinatorOnly(pub Arc<WebPkiServerVerifier>, pub Revoked);
 
 /// The certificate is genuine and of another role.
 #[derive(Debug)]
@@ -50,8 +55,7 @@ impl ServerCertVerifier for CoordinatorOnly {
             ocsp_response,
             now,
         )?;
-        let leaf = Leaf::read(end_entity)
-            .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let leaf = self.1.check(end_entity)?;
         if leaf.identity.role == Some(Role::Coordinator) {
             return Ok(verified);
         }

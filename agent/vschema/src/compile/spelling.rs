@@ -41,6 +41,12 @@ impl CompiledKeyspace {
 
     /// Fails if the table has a second entry under another spelling.
     pub fn check_single_entry(&self, name: &[u8]) -> Result<(), String> {
+        // The search below is too slow to repeat for each of thousands of tables.
+        if self.name_case != Some(NameCase::Insensitive)
+            || self.tables.contains_key(name) && self.spellings.len() == self.tables.len()
+        {
+            return Ok(());
+        }
         let mut others = self.tables.keys().filter(|it| *it != name);
         let Some(other) = others.find(|it| self.is_same_table(it, name)) else {
             return Ok(());

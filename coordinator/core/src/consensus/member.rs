@@ -16,7 +16,7 @@ use crate::{
     event::{Event, Now},
     log::{
         codec::{self, CodecError},
-        command::Command,
+        command::{Command, PROPOSAL_BYTES_MAX},
         state::State,
     },
 };
@@ -331,7 +331,12 @@ impl Member {
     }
 
     fn propose(&mut self, command: &Command) -> Result<(), WriteError> {
-        let proposed = self.peer.propose(codec::encode_command(command));
+        let bytes = codec::encode_command(command);
+        // A member of an earlier release could not receive or apply it.
+        if bytes.len() > PROPOSAL_BYTES_MAX && !command.may_be_large(self.core.state().format) {
+            return Err(WriteError::TooLarge);
+        }
+        let proposed = self.peer.propose(bytes);
         proposed.map_err(|error| match error {
             ProposeError::NotLeader => WriteError::NotLeader {
                 leader: self.leader_address(),

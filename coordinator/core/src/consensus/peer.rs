@@ -22,7 +22,7 @@ mod stored;
 pub use convert::{MEMBERSHIP_ENTRY, MessageError, NORMAL_ENTRY};
 pub use stored::{Batch, LogStart, Stored};
 
-use crate::log::command::PROPOSAL_BYTES_MAX;
+use crate::log::command::LARGE_PROPOSAL_BYTES_MAX;
 use log::MemoryLog;
 use random::SplitMix;
 
@@ -99,7 +99,7 @@ pub enum ProposeError {
     NotLeader,
     #[error("too many proposals are waiting to be committed: try again")]
     Busy,
-    #[error("the proposal is larger than {PROPOSAL_BYTES_MAX} bytes: split it")]
+    #[error("the proposal is larger than {LARGE_PROPOSAL_BYTES_MAX} bytes: split it")]
     TooLarge,
 }
 
@@ -287,7 +287,7 @@ impl Peer {
 
     /// Appends an entry to the log of the group; whether it is committed is seen in a later [`Ready`].
     pub fn propose(&mut self, data: Vec<u8>) -> Result<(), ProposeError> {
-        if data.len() > PROPOSAL_BYTES_MAX {
+        if data.len() > LARGE_PROPOSAL_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
         if !self.is_leader() {

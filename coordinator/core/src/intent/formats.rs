@@ -3,12 +3,12 @@
 
 use vt_proto::{report::MysqldState, topology::Coordinator};
 
-use super::refuse;
+use super::{CALLER_BYTES_MAX, refuse, workflows::switch_of};
 use crate::{
     health::Health,
     log::{
         codec,
-        command::{Change, Command, RecordValue},
+        command::{CHANGES_MAX, Change, Command, PROPOSAL_BYTES_MAX, RecordValue},
         format,
         refusal::Refusal,
         state::State,
@@ -22,7 +22,10 @@ pub fn within_format(
     understood: impl Fn(u64) -> Option<u32>,
     mut command: Command,
 ) -> Result<Command, Refusal> {
-    let needed = codec::format_of(&command);
+    let mut needed = codec::format_of(&command);
+    if state.format < format::LARGE_COMMANDS && needs_large_commands(state, &command) {
+        needed = needed.max(format::LARGE_COMMANDS);
+    }
     if needed <= format::UNASKED {
         return Ok(command);
     }
@@ -61,4 +64,25 @@ pub fn within_format(
         }
     }
     Ok(command)
+}
+
+/// Whether the command is large, or begins a sharding whose switch will be. The leader switches by itself, and cannot
+/// raise the format then.
+fn needs_large_commands(state: &State, command: &Command) -> bool {
+    let is_large = |command: &Command, more_bytes: usize| {
+        command.changes.len() + state.coordinators.len() > CHANGES_MAX
+            || codec::encode_command(command).len() + more_bytes + CALLER_BYTES_MAX
+                > PROPOSAL_BYTES_MAX
+    };
+    let has_large_switch = |change: &Change| match &change.value {
+        Some(RecordValue::Workflow(new)) if !state.workflows.contains_key(&new.id) => {
+            new.layout(false).is_some_and(|(_, before)| {
+                // The way back writes the old vschema's records.
+                let bytes = before.iter().map(|(table, spec)| table.len() + spec.len());
+                is_large(&switch_of(state, new), bytes.sum())
+            })
+        }
+        _ => false,
+    };
+    is_large(command, 0) || command.changes.iter().any(has_large_switch)
 }

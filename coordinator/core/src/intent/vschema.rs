@@ -1,15 +1,16 @@
 //! Requests that change a keyspace's vschema. A change that would make rows unreachable is refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
 use vt_sql::LexOptions;
-use vt_vschema::{AlterVschema, Finding, Keyspace, Vschema};
+use vt_vschema::{AlterVschema, Finding, Keyspace, Vschema, limits};
 
-use super::{TEXT_BYTES_MAX, command, event, known_keyspace, refuse, whole};
+use super::{command, event, known_keyspace, refuse, whole};
 use crate::{
     event::Now,
     log::{
+        audit::shorten,
         command::{Change, Command, RecordKey, RecordValue},
         refusal::Refusal,
         state::State,
@@ -30,7 +31,7 @@ pub fn apply_vschema(
 ) -> Result<Command, Refusal> {
     let known = parts(state, keyspace).collect();
     check(state, keyspace, known, &tables)?;
-    write(state, keyspace, tables, request_id, now)
+    whole(write(state, keyspace, tables, request_id, now)?)
 }
 
 /// Sets the vschema of the named tables of a keyspace and drops that of all others.
@@ -43,9 +44,8 @@ pub fn replace_vschema(
 ) -> Result<Command, Refusal> {
     let besides = parts(state, keyspace).filter(|(name, _)| *name == BESIDES);
     check(state, keyspace, besides.collect(), &tables)?;
-    let is_kept = |table: &String| {
-        table == BESIDES || table == RULES || tables.iter().any(|(name, _)| name == table)
-    };
+    let names: BTreeSet<&String> = tables.iter().map(|(name, _)| name).collect();
+    let is_kept = |table: &String| table == BESIDES || table == RULES || names.contains(table);
     let own = state.vschema_tables.iter();
     let own = own.filter(|((of, table), _)| of == keyspace && !is_kept(table));
     let dropped: Vec<Change> = own
@@ -59,7 +59,8 @@ pub fn replace_vschema(
     whole(command)
 }
 
-/// The vschema of a keyspace now, and with these tables applied. None: it has one shard, so no row can be in the wrong one.
+/// The vschema of a keyspace now, and with these tables applied. None: it has one shard, so no row can be in the wrong one,
+/// or the change will be refused for its size.
 pub fn vschema_change(
     state: &State,
     keyspace: &KeyspaceName,
@@ -74,6 +75,7 @@ pub fn vschema_change(
             .iter()
             .map(|(name, spec)| (name.as_str(), spec.as_str())),
     );
+    check_limits(state, keyspace, &after, tables).ok()?;
     Some((join(parts(state, keyspace)), join(after)))
 }
 
@@ -87,16 +89,27 @@ pub fn alter_vschema(
 ) -> Result<Command, Refusal> {
     let (statement, user) = asked;
     let invalid = |reason: String| Refusal::Invalid { reason };
+    limits::check_statement(statement.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let change = AlterVschema::parse(statement.as_bytes(), &LexOptions::default());
     let change = change.map_err(|error| invalid(error.to_string()))?;
     let change =
         change.ok_or_else(|| invalid("the statement is not an ALTER VSCHEMA".to_owned()))?;
-    let parts = parts(state, keyspace);
-    let known = Keyspace::parse(&join(parts)).map_err(|findings| refused(keyspace, &findings))?;
+    let stored: BTreeMap<&str, &str> = parts(state, keyspace).collect();
+    let known =
+        Keyspace::parse(&join(stored.clone())).map_err(|findings| refused(keyspace, &findings))?;
     let altered = change.apply(keyspace.as_str(), &known.document);
     let altered = altered.map_err(|error| invalid(error.to_string()))?;
     let (besides, tables) = altered.parts();
-    let mut tables: Vec<(String, String)> = tables.into_iter().collect();
+    let is_same = |name: &String| {
+        let before = known.document.tables.get(name);
+        before.is_some() && before == altered.tables.get(name)
+    };
+    // An unchanged table keeps its text and its record, so that the command stays small in a large vschema.
+    let text = |(name, spec): (String, String)| match stored.get(name.as_str()) {
+        Some(stored) if is_same(&name) => (name, (*stored).to_owned()),
+        _ => (name, spec),
+    };
+    let mut tables: Vec<(String, String)> = tables.into_iter().map(text).collect();
     if altered.sharded
         || state
             .vschema_tables
@@ -105,8 +118,13 @@ pub fn alter_vschema(
         tables.push((BESIDES.to_owned(), besides));
     }
     let mut command = replace_vschema(state, keyspace, tables, request_id, now)?;
+    // The record of everything else is always written: it makes two concurrent changes conflict.
+    command
+        .changes
+        .retain(|it| !matches!(&it.key, RecordKey::VschemaTable(_, name) if is_same(name)));
     for event in &mut command.events {
         event.message = format!("{statement}, by {user}");
+        shorten(event);
     }
     Ok(command)
 }
@@ -128,6 +146,7 @@ fn check<'a>(
             .iter()
             .map(|(name, spec)| (name.as_str(), spec.as_str())),
     );
+    check_limits(state, keyspace, &parts, tables)?;
     let shards = state.shards_in(keyspace).count();
     let is_sharded = parts.contains_key(BESIDES) || shards > 1;
     if !is_sharded {
@@ -166,11 +185,45 @@ fn check<'a>(
     }
 }
 
+/// `after` has all parts that the vschema would have, and `given` the new ones. A vschema that was built beyond the
+/// limits in small steps may still be changed, as long as it does not grow.
+pub(super) fn check_limits(
+    state: &State,
+    keyspace: &KeyspaceName,
+    after: &BTreeMap<&str, &str>,
+    given: &[(String, String)],
+) -> Result<(), Refusal> {
+    fn size<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> (usize, usize) {
+        parts.fold((0, 0), |(tables, bytes), (name, spec)| {
+            (
+                tables + usize::from(name != BESIDES),
+                bytes + name.len() + spec.len(),
+            )
+        })
+    }
+    let invalid =
+        |error: limits::Exceeded| Refusal::invalid(format!("keyspace {keyspace}: {error}"));
+    let (tables, bytes) = size(after.iter().map(|(name, spec)| (*name, *spec)));
+    let (tables_before, bytes_before) = size(parts(state, keyspace));
+    if tables > tables_before || bytes > bytes_before {
+        limits::check_size(tables, bytes).map_err(invalid)?;
+    }
+    for (name, spec) in given {
+        // A table stands in the object `tables` of the document.
+        limits::check_depth(spec, if name == BESIDES { 0 } else { 2 }).map_err(invalid)?;
+    }
+    Ok(())
+}
+
 /// What a change breaks between keyspaces. An error that was there before must not keep people from changing something else.
 pub(super) fn new_errors(before: &Vschema, after: &Vschema) -> Vec<Finding> {
-    let known = before.check();
     let mut findings = after.check();
-    findings.retain(|it| it.is_error() && !known.contains(it));
+    findings.retain(Finding::is_error);
+    if !findings.is_empty() {
+        let known = before.check();
+        let known: BTreeSet<_> = known.iter().map(|it| (&it.place, &it.message)).collect();
+        findings.retain(|it| !known.contains(&(&it.place, &it.message)));
+    }
     findings
 }
 
@@ -217,14 +270,8 @@ fn write(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
-    let bytes: usize = tables
-        .iter()
-        .map(|(name, spec)| name.len() + spec.len())
-        .sum();
-    if tables.is_empty() || bytes > TEXT_BYTES_MAX {
-        return refuse(format!(
-            "a vschema must have at least one table and at most {TEXT_BYTES_MAX} bytes"
-        ));
+    if tables.is_empty() {
+        return refuse("a vschema must have at least one table".to_owned());
     }
     let key = RecordKey::Keyspace(keyspace.clone());
     let count = tables.iter().filter(|(name, _)| name != BESIDES).count();

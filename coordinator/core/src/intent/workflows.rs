@@ -20,7 +20,9 @@ use vt_sql::{
     ddl::{AlterSettings, NameCase, TableChange, changed_tables},
 };
 
-use super::{command, known_keyspace, missing, refuse, whole};
+pub(super) use layout::switch_of;
+
+use super::{TEXT_BYTES_MAX, command, known_keyspace, missing, refuse, whole};
 use crate::{
     event::Now,
     health::Health,
@@ -56,6 +58,12 @@ pub fn draft(
     known_keyspace(state, keyspace)?;
     match &mut kind {
         Kind::AlterTable { table, statement } => {
+            if statement.len() > TEXT_BYTES_MAX {
+                return refuse(format!(
+                    "the statement has {} bytes, but the limit for an online schema change is {TEXT_BYTES_MAX}",
+                    statement.len()
+                ));
+            }
             let (_, statement) = AlterSettings::detach(statement);
             let change = TableChange::parse(statement, &LexOptions::default());
             let is_own =

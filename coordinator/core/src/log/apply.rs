@@ -16,10 +16,11 @@ use crate::log::{
 
 mod rules;
 
+pub use crate::log::command::CHANGES_MAX;
 pub use rules::validate_change;
 
-/// Changes in one command: more than any decision or intent needs, and little enough to be applied within a tick.
-pub const CHANGES_MAX: usize = 1_024;
+/// The limit since [`crate::log::format::LARGE_COMMANDS`]: enough to replace the largest vschema by another.
+pub const LARGE_CHANGES_MAX: usize = 32_768;
 /// Audit events in one command.
 pub const COMMAND_EVENTS_MAX: usize = 64;
 /// Length of a request id; they are remembered, so they must be small.
@@ -70,9 +71,13 @@ pub fn check(state: &State, command: &Command) -> Result<(), Refusal> {
     if let Some(refusal) = &command.refusal {
         return Err(refusal.clone());
     }
-    if command.changes.len() > CHANGES_MAX || command.events.len() > COMMAND_EVENTS_MAX {
+    let changes_max = match command.may_be_large(state.format) {
+        true => LARGE_CHANGES_MAX,
+        false => CHANGES_MAX,
+    };
+    if command.changes.len() > changes_max || command.events.len() > COMMAND_EVENTS_MAX {
         return Err(Refusal::invalid(format!(
-            "one command holds at most {CHANGES_MAX} changes and {COMMAND_EVENTS_MAX} events: split it"
+            "one command holds at most {changes_max} changes and {COMMAND_EVENTS_MAX} events: split it"
         )));
     }
     let mut after = BTreeMap::new();

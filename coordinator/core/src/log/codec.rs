@@ -5,7 +5,7 @@ use prost::Message;
 use vt_proto::{convert::ConvertError, epoch::Revision, topology::ReplicaSet, user::Place, wire};
 
 use crate::log::{
-    command::{Change, Command, RecordKey, RecordValue},
+    command::{CHANGES_MAX, Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
     format,
     refusal::Refusal,
     requests::{Outcome, fingerprint},
@@ -38,7 +38,7 @@ pub enum CodecError {
     },
 }
 
-/// The lowest format in which a command can be said.
+/// The lowest format in which a command can be said, apart from its size.
 pub(crate) fn format_of(command: &Command) -> u32 {
     if command.refusal.is_some() {
         return format::REFUSALS;
@@ -111,13 +111,16 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         value: change.value.clone().map(RecordValue::into_wire),
     });
     let events = command.events.iter().cloned();
-    let message = wire::Command {
+    let mut message = wire::Command {
         version: format_of(command),
         request_id: command.request_id.clone(),
         changes: changes.collect(),
         events: events.map(Into::into).collect(),
         refused: None,
     };
+    if command.changes.len() > CHANGES_MAX || message.encoded_len() > PROPOSAL_BYTES_MAX {
+        message.version = message.version.max(format::LARGE_COMMANDS);
+    }
     message.encode_to_vec()
 }
 

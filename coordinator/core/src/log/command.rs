@@ -5,10 +5,15 @@ use vt_proto::{convert::ConvertError, epoch::Revision, topology::AuditEvent, wir
 
 pub use crate::log::records::{RecordKey, RecordValue};
 
-use crate::log::refusal::Refusal;
+use crate::log::{format, refusal::Refusal};
 
+/// Changes in one command: more than any decision needs, and little enough to be applied within a tick.
+pub const CHANGES_MAX: usize = 1_024;
 /// The size limit of an encoded command: several fit in one Raft append message, and storage keeps each in one piece.
 pub const PROPOSAL_BYTES_MAX: usize = 128 << 10;
+/// The limit since [`format::LARGE_COMMANDS`]. The switch of a sharding has the largest vschema three times: the old
+/// and the new one in the workflow's record, and the new one's own records.
+pub const LARGE_PROPOSAL_BYTES_MAX: usize = 24 << 20;
 
 /// One compare-and-set. `expected` is the record's revision, zero if it must not exist; no value deletes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +74,12 @@ impl Command {
             events,
             refusal: None,
         }
+    }
+
+    /// Whether it may exceed the limits of earlier formats in a group of this format, which it may raise itself.
+    pub(crate) fn may_be_large(&self, group_format: u32) -> bool {
+        let raises = |change: &Change| matches!(&change.value, Some(RecordValue::Coordinator(it)) if it.formats >= format::LARGE_COMMANDS);
+        group_format >= format::LARGE_COMMANDS || self.changes.iter().any(raises)
     }
 
     /// The refusal of a request; see [`crate::intent::plan`].

@@ -44,10 +44,14 @@ pub const STREAMS: u32 = BACKUPS;
 pub const FOLLOWS: u32 = BACKUPS;
 /// Workflows are records. A group takes this format with its first one.
 pub const WORKFLOWS: u32 = 5;
+/// Revocations are records. A group takes this format with its first one.
+pub const REVOCATIONS: u32 = 6;
+/// A command may be as large as a whole vschema: part of the same format, taken with the first such command.
+pub const LARGE_COMMANDS: u32 = REVOCATIONS;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.
-pub const NEWEST: u32 = WORKFLOWS;
+pub const NEWEST: u32 = REVOCATIONS;
 
 /// Request ids that are remembered: far more than can be retried at one time.
 pub fn requests_max(format: u32) -> usize {

@@ -13,6 +13,7 @@ use vt_proto::{
     follow::Follow,
     ids::{CellName, KeyspaceName, ReplicaSetName, StoreName, TabletAlias, UserName},
     keyrange::KeyRange,
+    revocation::{Revocation, RevokedId},
     topology::{
         Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
         VschemaTable,
@@ -30,6 +31,7 @@ mod follow;
 mod hold;
 mod keyspace;
 mod replica_set;
+mod revocation;
 mod schema_change;
 mod shard;
 mod tablet;
@@ -59,6 +61,7 @@ macro_rules! kinds {
             Hold(set: ReplicaSetName), holds, "hold";
             Follow(set: ReplicaSetName), follows, "follow";
             Workflow(id: u64), workflows, "workflow";
+            Revocation(id: RevokedId), revocations, "revocation";
         }
     };
 }

@@ -9,6 +9,7 @@ use vt_proto::{
     follow::Follow,
     ids::{KeyspaceName, ReplicaSetName},
     keyrange::KeyRange,
+    revocation::Revocation,
     topology::{
         Cell, Coordinator, Drain, Hold, Keyspace, ReplicaSet, SchemaChange, Shard, Tablet,
         VschemaTable,

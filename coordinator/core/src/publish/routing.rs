@@ -33,6 +33,9 @@ use crate::{
 /// Least time between two snapshots that differ only in what routers can wait for.
 pub const LAG_INTERVAL_MS: u64 = 200;
 
+/// For more changed tables than this, it is cheaper to make a keyspace's route anew than to search it for each of them.
+const SEARCHED_TABLES_MAX: usize = 64;
+
 /// What a snapshot is made of.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
@@ -64,7 +67,14 @@ pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
             .values()
             .map(|user| Arc::new(user.value.clone()))
             .collect(),
+        revoked: revoked(state),
     }
+}
+
+/// Only coordinators see console links.
+fn revoked(state: &State) -> Arc<[String]> {
+    let certificates = state.revocations.values().filter(|it| !it.value.is_link());
+    certificates.map(|it| it.value.id.to_string()).collect()
 }
 
 fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
@@ -276,6 +286,7 @@ pub struct Publisher {
     /// Tables whose vschema has changed: other keyspaces may use them as sequences.
     tables: BTreeSet<String>,
     users: BTreeSet<UserName>,
+    has_new_revocations: bool,
     published_ms: u64,
 }
 
@@ -336,6 +347,7 @@ impl Publisher {
                 self.tables.insert(table.clone());
             }
             RecordKey::User(user) => drop(self.users.insert(user.clone())),
+            RecordKey::Revocation(_) => self.has_new_revocations = true,
             RecordKey::Cell(_)
             | RecordKey::ReplicaSet(_)
             | RecordKey::Tablet(_)
@@ -369,13 +381,16 @@ impl Publisher {
         let none_due = self.waiting.is_empty() || !may_go;
         let none_changed =
             self.sets.is_empty() && self.keyspaces.is_empty() && self.users.is_empty();
-        if none_changed && none_due {
+        if none_changed && none_due && !self.has_new_revocations {
             return None;
         }
         let last = self.last.clone().unwrap_or_default();
         let mut delta = RoutingDelta::default();
         self.find_keyspaces(sources, &last, &mut delta);
         self.find_users(sources, &last, &mut delta);
+        if std::mem::take(&mut self.has_new_revocations) {
+            delta.revoked = Some(revoked(sources.state)).filter(|it| *it != last.revoked);
+        }
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
             // A replica's progress is no news by itself, so it has to be looked for.
@@ -439,7 +454,8 @@ impl Publisher {
         let tables = std::mem::take(&mut self.tables);
         if !tables.is_empty() {
             let may_use = |text: &String| {
-                text.contains("sequence") && tables.iter().any(|it| text.contains(it.as_str()))
+                let is_named = || tables.iter().any(|it| text.contains(it.as_str()));
+                text.contains("sequence") && (tables.len() > SEARCHED_TABLES_MAX || is_named())
             };
             for route in &last.keyspaces {
                 if route.vschema.as_ref().is_some_and(may_use) {
@@ -501,6 +517,7 @@ impl Publisher {
         self.users
             .extend(last.users.iter().map(|user| user.name.clone()));
         self.find_users(sources, &last, &mut delta);
+        delta.revoked = Some(revoked(state)).filter(|it| *it != last.revoked);
         let known = last.replica_sets.iter().map(|route| (&route.name, ()));
         let names: BTreeMap<_, _> = state
             .replica_sets

@@ -63,12 +63,12 @@ pub fn page(view: &View<'_>) -> Page {
                 td.nw { (time(it.asked_ms)) }
                 td { (it.set) }
                 td { (it.side.as_ref().map_or_else(|| word(it.kind), |side| side.into.to_string())) }
-                td { (word(it.state)) @if let Some(error) = &it.error { ": " (sentence(error)) } }
+                td { (word(it.state)) @if let Some(error) = &it.error { ": " (sentence(view.private(error))) } }
             }))
             (table("Backups", "Id|Replica set|State|Size|Stored", backups, |it| html! {
                 td.mono.nw { (it.id) }
                 td { (it.set) }
-                td { (word(it.state)) @if it.pinned { ", pinned" } @if let Some(error) = &it.error { ": " (sentence(error)) } }
+                td { (word(it.state)) @if it.pinned { ", pinned" } @if let Some(error) = &it.error { ": " (sentence(view.private(error))) } }
                 td.nw { (or_dash(it.copy.as_ref().map(|it| bytes_text(it.bytes_data)))) }
                 td.nw { (or_dash(it.copy.as_ref().map(|it| bytes_text(it.bytes_stored)))) }
             }))

@@ -32,6 +32,7 @@ pub fn all(view: &View<'_>) -> Page {
 
 pub fn one(view: &View<'_>, number: u64) -> Option<Page> {
     let (_, event) = view.state().events.iter().find(|(it, _)| *it == number)?;
+    let event = view.event(event);
     Some(Page {
         title: format!("{}: {}", event.subject, event.kind),
         summary: format!("Event {number}, {} UTC.", time(event.time_unix_ms)),

@@ -85,10 +85,10 @@ pub fn one(view: &View<'_>, name: &KeyspaceName) -> Option<Page> {
                     @match &change.status {
                         SchemaChangeStatus::Pending => span.warn { "under way" },
                         SchemaChangeStatus::Done => "done on all shards",
-                        SchemaChangeStatus::Failed { error } => { span.bad { "failed: " } (sentence(error)) },
+                        SchemaChangeStatus::Failed { error } => { span.bad { "failed: " } (sentence(view.private(error))) },
                     }
                 }
-                td.mono.long { (sentence(&change.statements.join("; "))) }
+                td.mono.long { (sentence(&Vec::from_iter(change.statements.iter().map(|it| view.sql(it))).join("; "))) }
             }))
             (table("Shards", "Range|Replica set|Schema|Size|Rows read/s|Rows written/s", shards, |shard| html! {
                 @let usage = shard_usage(state, view.sight.core.health(), shard);

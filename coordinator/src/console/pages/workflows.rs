@@ -45,7 +45,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (shown.name) }
             td { (link("keyspace", &workflow.keyspace)) }
             td { @match &workflow.kind {
-                Kind::AlterTable { statement: text, .. } => (statement(text)),
+                Kind::AlterTable { statement: text, .. } => (statement(&view.sql(text))),
                 Kind::ShardKeyspace(split) if split.is_split => { "Replace " (split.shards_before.len()) " shards by " (split.shards) },
                 Kind::ShardKeyspace(sharding) => { "Divide into " (sharding.shards) " shards" },
                 Kind::MoveShards(moved) => (moved.text()),
@@ -54,7 +54,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (shown.state) }
             td { (progress_text(&shown)) }
             td { @if workflow.phase == Phase::Running && workflow.error.is_none() { (duration_text(report.lag_ms)) } }
-            td { @if let Some(note) = note { (sentence(note)) } }
+            td { @if let Some(note) = note { (sentence(view.private(note))) } }
         }
     };
     let columns = "Name|Keyspace|Change|Started (UTC)|State|Progress|Lag|Waits for";

@@ -64,6 +64,8 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 /// A certificate or a CA, as it is shown.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Certificate {
+    /// For `vtctl certificate revoke`.
+    id: String,
     name: String,
     /// A role, or `ca`.
     role: String,
@@ -82,6 +84,7 @@ impl Certificate {
     fn of(leaf: &Leaf, role: String, current: bool) -> Self {
         let expires = DateTime::<Utc>::from_timestamp(leaf.expires_unix_s, 0);
         Self {
+            id: leaf.identity.id.to_string(),
             name: leaf.identity.name.to_string(),
             role,
             hosts: leaf.hosts.clone(),
@@ -95,7 +98,7 @@ impl Certificate {
         }
     }
 
-    fn row(&self) -> [String; 5] {
+    fn row(&self) -> [String; 6] {
         let left = match self.days_left {
             ..0 => "expired".to_owned(),
             days => format!("{days} days"),
@@ -107,6 +110,7 @@ impl Certificate {
             output::or_dash(Some(self.hosts.join(" "))),
             format!("{} ({left})", self.expires),
             ca.to_owned(),
+            self.id.clone(),
         ]
     }
 }
@@ -125,7 +129,7 @@ impl From<&Entry> for Certificate {
 }
 
 fn text(certificates: &[Certificate]) -> String {
-    let headers = ["ROLE", "NAME", "HOSTS", "EXPIRES", "CA"];
+    let headers = ["ROLE", "NAME", "HOSTS", "EXPIRES", "CA", "ID"];
     table(headers, certificates.iter().map(Certificate::row))
 }
 

@@ -34,7 +34,7 @@ mod method;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// More than a schema has, and still one log entry.
-const INPUT_BYTES_MAX: u64 = 1 << 20;
+const INPUT_MIB_MAX: u64 = 1;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -368,9 +368,18 @@ async fn fetch(client: &mut Client, id: u64) -> Result<Change, Failure> {
 
 /// The contents of a file, or of standard input for `-`; bounded.
 pub fn read_input(file: &str) -> anyhow::Result<String> {
+    read_up_to(
+        file,
+        INPUT_MIB_MAX,
+        "apply it in parts; `vtctl keyspace import` loads a dump",
+    )
+}
+
+/// The same with another limit, and with the advice for a larger file.
+pub fn read_up_to(file: &str, mib_max: u64, advice: &str) -> anyhow::Result<String> {
     let mut text = String::new();
     let read = |reader: &mut dyn io::Read, text: &mut String| {
-        io::Read::read_to_string(&mut io::Read::take(reader, INPUT_BYTES_MAX + 1), text)
+        io::Read::read_to_string(&mut io::Read::take(reader, (mib_max << 20) + 1), text)
     };
     let outcome = if file == "-" {
         read(&mut io::stdin(), &mut text)
@@ -389,10 +398,10 @@ pub fn read_input(file: &str) -> anyhow::Result<String> {
         }
         other => other.with_context(|| format!("cannot read {file}"))?,
     };
-    if text.len() as u64 > INPUT_BYTES_MAX {
+    if text.len() as u64 > mib_max << 20 {
         return Err(
-            Failure::new(Kind::Usage, format!("{file} is larger than 1 MiB"))
-                .next("apply it in parts; `vtctl keyspace import` loads a dump")
+            Failure::new(Kind::Usage, format!("{file} is larger than {mib_max} MiB"))
+                .next(advice)
                 .into(),
         );
     }

@@ -11,7 +11,7 @@ use vt_proto::wire::{
     records_client::RecordsClient,
 };
 
-use super::schema::read_input;
+use super::schema::read_up_to;
 use crate::{
     client::Client,
     failure::{Failure, Kind},
@@ -23,6 +23,8 @@ use crate::{
     },
 };
 
+/// An export has the vschemas of all keyspaces.
+const EXPORT_MIB_MAX: u64 = 64;
 /// How long after a broken watch another member is asked to go on.
 const RESUME_PAUSE: Duration = Duration::from_millis(200);
 
@@ -124,7 +126,11 @@ async fn validate(file: Option<String>, global: &Global) -> anyhow::Result<()> {
 }
 
 fn read(file: &str) -> anyhow::Result<Topology> {
-    let text = read_input(file)?;
+    let text = read_up_to(
+        file,
+        EXPORT_MIB_MAX,
+        "check the live topology instead, without a file",
+    )?;
     serde_saphyr::from_str(&text).map_err(|error| {
         Failure::new(Kind::Usage, format!("{file}: {error}"))
             .next("use the format that `vtctl topology export` prints")
@@ -233,6 +239,7 @@ fn key_text(key: Option<Key>) -> String {
         Some(Key::Drain(tablet)) => format!("drain/{tablet}"),
         Some(Key::Hold(set)) => format!("hold/{set}"),
         Some(Key::Workflow(id)) => format!("workflow/{id}"),
+        Some(Key::Revocation(id)) => format!("revocation/{id}"),
         Some(Key::Follow(set)) => format!("follow/{set}"),
         Some(Key::User(name)) => format!("user/{name}"),
         Some(Key::Store(name)) => format!("store/{name}"),

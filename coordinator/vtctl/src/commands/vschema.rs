@@ -8,9 +8,9 @@ use vt_proto::{
     topology::VschemaTable,
     wire::{ApplyVschemaRequest, GetVschemaRequest},
 };
-use vt_vschema::Keyspace;
+use vt_vschema::{Keyspace, limits};
 
-use super::schema::read_input;
+use super::schema::read_up_to;
 use crate::{
     client::{Client, request_id},
     failure::{Failure, Kind},
@@ -138,9 +138,23 @@ const BESIDES: &[&str] = &[
     "multiTenantSpec",
 ];
 
+/// Room for the largest vschema with indentation.
+const FILE_MIB_MAX: u64 = 16;
+/// Of the errors in a file, and of its warnings.
+const NAMED_MAX: usize = 100;
+
+/// The text of a vschema in a file.
+pub(super) fn read_text(file: &str) -> anyhow::Result<String> {
+    read_up_to(
+        file,
+        FILE_MIB_MAX,
+        "remove its white space, or divide its tables among several keyspaces",
+    )
+}
+
 /// The parts of the vschema in a file.
 pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
-    Ok(parse(&read_input(file)?).map_err(|failure| Failure {
+    Ok(parse(&read_text(file)?).map_err(|failure| Failure {
         message: format!("{file}: {}", failure.message),
         ..failure
     })?)
@@ -149,6 +163,13 @@ pub(super) fn read(file: &str) -> anyhow::Result<HashMap<String, String>> {
 /// The tables, and what stands beside them.
 fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
     let refuse = |what: &str| Failure::new(Kind::Usage, what).next(EXAMPLE);
+    let exceeded = |limit: limits::Exceeded| Failure::new(Kind::Usage, limit);
+    limits::check_depth(text, 0).map_err(exceeded)?;
+    // A rough check before it is parsed, because a tree of JSON values takes many times the memory of its text.
+    let bytes = text.bytes().filter(|it| !it.is_ascii_whitespace()).count();
+    if bytes > limits::BYTES_MAX + limits::BYTES_MAX / 8 {
+        return Err(exceeded(limits::Exceeded::Bytes(bytes)));
+    }
     let document: serde_json::Value = serde_json::from_str(text)
         .context("cannot parse the file")
         .map_err(|error| refuse(&format!("not JSON: {error:#}")))?;
@@ -173,10 +194,15 @@ fn parse(text: &str) -> Result<HashMap<String, String>, Failure> {
         .into_iter()
         .map(|(name, spec)| (name, spec.to_string()))
         .collect();
-    if !besides.is_empty() {
-        judge(text)?;
+    let (tables, has_besides) = (parts.len(), !besides.is_empty());
+    if has_besides {
         let besides = serde_json::Value::Object(besides);
         parts.insert(VschemaTable::BESIDES.to_owned(), besides.to_string());
+    }
+    let bytes = parts.iter().map(|(name, spec)| name.len() + spec.len());
+    limits::check_size(tables, bytes.sum()).map_err(exceeded)?;
+    if has_besides {
+        judge(text)?;
     }
     Ok(parts)
 }
@@ -188,13 +214,17 @@ fn judge(text: &str) -> Result<(), Failure> {
         Err(findings) => findings,
     };
     let (errors, warnings): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.is_error());
-    for warning in warnings {
+    for warning in warnings.iter().take(NAMED_MAX) {
         output::note(&warning.to_string());
     }
     if errors.is_empty() {
         return Ok(());
     }
-    let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    let lines: Vec<String> = errors
+        .iter()
+        .take(NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
     Err(Failure::new(Kind::Usage, lines.join("\n")))
 }
 
@@ -218,6 +248,22 @@ mod tests {
             r#"{"sharded": true, "tables": {"a": {}}}"#,
         ] {
             assert_eq!(parse(bad).unwrap_err().kind, Kind::Usage, "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_limit() {
+        let tables = |count: usize, spec: &str| {
+            let tables = Vec::from_iter((0..count).map(|it| format!("\"t{it}\": {spec}")));
+            parse(&format!("{{\"tables\": {{{}}}}}", tables.join(", ")))
+        };
+        assert!(tables(limits::TABLES_MAX, "{}").is_ok());
+        for (refused, limit) in [
+            (tables(limits::TABLES_MAX + 1, "{}"), "10000"),
+            (tables(1, &format!("\"{}\"", "x".repeat(5 << 20))), "4 MiB"),
+            (tables(1, &"[".repeat(100_000)), "32 levels"),
+        ] {
+            assert!(refused.unwrap_err().message.contains(limit), "{limit}");
         }
     }
 

@@ -9,11 +9,12 @@ use vt_proto::{
     gtid::GtidSet,
     ids::{CellName, KeyspaceName, ReplicaSetName, TabletAlias},
     keyrange::{KeyRange, check_cover},
+    revocation::RevokedId,
 };
 
 use super::{
-    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_WORKFLOWS, Keyspace, ReplicaSet,
-    SchemaChange, Tablet, Topology,
+    Coordinator, FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_REVOCATIONS, FORMAT_WITH_WORKFLOWS,
+    Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
 };
 
 /// One broken rule.
@@ -30,7 +31,14 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
         topology,
         mistakes: Vec::new(),
     };
-    if ![FORMAT, FORMAT_WITH_BACKUPS, FORMAT_WITH_WORKFLOWS].contains(&topology.format.as_str()) {
+    if ![
+        FORMAT,
+        FORMAT_WITH_BACKUPS,
+        FORMAT_WITH_WORKFLOWS,
+        FORMAT_WITH_REVOCATIONS,
+    ]
+    .contains(&topology.format.as_str())
+    {
         let what = format!("unknown format '{}': use {FORMAT}", topology.format);
         checker.add("format", what);
     }
@@ -51,6 +59,9 @@ pub fn check(topology: &Topology) -> Vec<Mistake> {
     }
     for (id, coordinator) in &topology.coordinators {
         checker.coordinator(&format!("coordinators.{id}"), coordinator);
+    }
+    for (position, revocation) in topology.revocations.iter().enumerate() {
+        checker.parse::<RevokedId>(&format!("revocations[{position}].id"), &revocation.id);
     }
     checker.addresses();
     checker.mistakes.sort();

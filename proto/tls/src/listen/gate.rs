@@ -11,7 +11,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use rustls::pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
 
-use crate::files::{Loaded, unix_now_s};
+use crate::{
+    files::{Loaded, unix_now_s},
+    role::Identity,
+    trust::Revoked,
+};
 
 /// What a listener takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +62,8 @@ impl Limits {
 /// An open connection with a certificate.
 pub(super) struct Held {
     pub chain: Vec<CertificateDer<'static>>,
+    pub identity: Identity,
+    pub address: IpAddr,
     pub expires_unix_s: i64,
     /// Ends it.
     pub ended: CancellationToken,
@@ -134,10 +140,17 @@ impl Gate {
         })
     }
 
-    /// Those whose certificate has expired.
-    pub(super) fn expired(&self) -> Vec<CancellationToken> {
+    /// Those whose certificate has expired or is revoked.
+    pub(super) fn expired_or_in(&self, revoked: &Revoked) -> Vec<CancellationToken> {
         let now = unix_now_s();
-        self.which(|held| held.expires_unix_s < now)
+        self.which(|held| held.expires_unix_s < now || revoked.contains(&held.identity.id))
+    }
+
+    /// The certificate and address of each open connection that has a certificate.
+    pub(super) fn holders(&self) -> Vec<(Identity, IpAddr)> {
+        let inside = self.inside();
+        let open = inside.held.values().filter(|it| !it.ended.is_cancelled());
+        open.map(|it| (it.identity.clone(), it.address)).collect()
     }
 
     /// Those whose certificate is no longer accepted.

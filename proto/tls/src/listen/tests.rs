@@ -75,7 +75,7 @@ impl Server {
         let uri = format!("http://{host}:{}", self.address.port());
         let opened = tokio::time::timeout(DEADLINE, open(keys, uri.parse().unwrap()));
         match opened.await.unwrap() {
-            Ok(stream) => Ok(Client(stream.into_inner())),
+            Ok(stream) => Ok(Client(stream.into_inner().tls)),
             Err(error) => Err(explain(&error).what),
         }
     }

@@ -6,7 +6,7 @@ use vt_planner::catalogue::lookup_table;
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::LexOptions;
-use vt_vschema::{AlterVschema, CompiledKeyspace, Keyspace, TableName, VschemaChange};
+use vt_vschema::{AlterVschema, CompiledKeyspace, Keyspace, VschemaChange, limits};
 
 use crate::backend::Failure;
 use crate::catalog::is_sharded;
@@ -31,6 +31,10 @@ impl Session {
         };
         let keyspace = change.keyspace.clone().or(own);
         let keyspace = keyspace.ok_or(RouterError::NoDatabase)?;
+        limits::check_statement(sql).map_err(|error| RouterError::VschemaUnchanged {
+            keyspace: keyspace.clone(),
+            reason: error.to_string(),
+        })?;
         self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), sql)?;
         let statement = String::from_utf8_lossy(sql).into_owned();
         self.check_targets(&statement, &keyspace)?;
@@ -102,30 +106,10 @@ impl Session {
     }
 }
 
-/// The keyspaces in which the lookup table or sequence that a statement defines may lie. A lookup table without a keyspace is in the vschema's
-/// own; a sequence without one may be in any that is not sharded.
+/// The keyspaces in which the lookup table or sequence that a statement defines may lie.
 fn targets(change: &VschemaChange, snapshot: &RoutingSnapshot) -> Vec<String> {
-    let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
-    match change {
-        VschemaChange::CreateVindex { definition, .. }
-        | VschemaChange::AddColumnVindex {
-            definition: Some(definition),
-            ..
-        } => {
-            let table = definition.params.get("table");
-            Vec::from_iter(table.and_then(|it| keyspace_of(it)))
-        }
-        VschemaChange::AddAutoIncrement { auto_increment, .. } => {
-            match keyspace_of(&auto_increment.sequence) {
-                Some(keyspace) => vec![keyspace],
-                None => {
-                    let unsharded = snapshot.keyspaces.iter().filter(|it| !is_sharded(it));
-                    unsharded.map(|it| it.name.to_string()).collect()
-                }
-            }
-        }
-        _ => Vec::new(),
-    }
+    let unsharded = snapshot.keyspaces.iter().filter(|it| !is_sharded(it));
+    change.opened_keyspaces(unsharded.map(|it| it.name.to_string()))
 }
 
 #[cfg(test)]

@@ -531,13 +531,13 @@ fn proposals_are_bounded() {
     let mut world = World::new(1, 1);
     let leader = world.leader();
     let peer = &mut world.members.get_mut(&leader).unwrap().peer;
-    let large = vec![1; PROPOSAL_BYTES_MAX];
+    let large = vec![1; 1 << 20];
     assert_eq!(
-        peer.propose(vec![1; PROPOSAL_BYTES_MAX + 1]),
+        peer.propose(vec![1; LARGE_PROPOSAL_BYTES_MAX + 1]),
         Err(ProposeError::TooLarge)
     );
     let taken = (0..2_000).take_while(|_| peer.propose(large.clone()).is_ok());
-    let expected = UNCOMMITTED_BYTES_MAX / PROPOSAL_BYTES_MAX as u64;
+    let expected = UNCOMMITTED_BYTES_MAX / large.len() as u64;
     assert_eq!(taken.count() as u64, expected);
     assert_eq!(peer.propose(vec![1; 10]), Err(ProposeError::Busy));
 }

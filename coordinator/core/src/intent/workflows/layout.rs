@@ -8,7 +8,11 @@ use vt_proto::{
 use vt_vschema::{Finding, Keyspace, Vschema};
 
 use crate::{
-    intent::{list, refuse, vschema::new_errors, whole},
+    intent::{
+        list, refuse,
+        vschema::{check_limits, new_errors},
+        whole,
+    },
     log::{
         command::{Change, Command, RecordKey},
         refusal::Refusal,
@@ -115,11 +119,11 @@ pub fn check(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
             "the name {keyspace} is too long for the schemas of shards"
         ));
     }
-    let text = vschema::join(
-        parts
-            .iter()
-            .map(|(table, spec)| (table.as_str(), spec.as_str())),
-    );
+    let texts = parts
+        .iter()
+        .map(|(table, spec)| (table.as_str(), spec.as_str()));
+    check_limits(state, keyspace, &texts.clone().collect(), parts)?;
+    let text = vschema::join(texts);
     let invalid = |findings: Vec<Finding>| {
         Refusal::invalid(format!(
             "the vschema is invalid: {}",
@@ -149,13 +153,18 @@ pub fn check(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
 
 /// The switch has to fit into one commit.
 fn check_size(state: &State, workflow: &Workflow) -> Result<(), Refusal> {
+    whole(switch_of(state, workflow)).map(drop)
+}
+
+/// A command of the size that the workflow's switch will have.
+pub fn switch_of(state: &State, workflow: &Workflow) -> Command {
     let switched = Workflow {
         switched: true,
         ..workflow.clone()
     };
     let mut changes = workflow::changes(state, switched);
     changes.push(Change::delete(Default::default(), RecordKey::Workflow(0)));
-    whole(Command::new(String::new(), changes, Vec::new())).map(drop)
+    Command::new(String::new(), changes, Vec::new())
 }
 
 /// Another keyspace that reads a lookup table which this one fills, and that table. Its rows would not follow new entries.

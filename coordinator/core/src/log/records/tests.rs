@@ -47,6 +47,10 @@ fn keys_are_shown_by_kind_and_name() {
         (RecordKey::Hold("a".parse().unwrap()), "hold/a"),
         (RecordKey::Follow("a".parse().unwrap()), "follow/a"),
         (RecordKey::Workflow(4), "workflow/4"),
+        (
+            RecordKey::Revocation("0F".repeat(16).parse().unwrap()),
+            "revocation/0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f",
+        ),
     ];
     assert_eq!(cases.len(), RecordKind::ALL.len(), "every kind");
     for ((key, shown), kind) in cases.into_iter().zip(RecordKind::ALL) {

@@ -11,6 +11,10 @@ use crate::log::{
 
 /// The vschema with each such name completed, where exactly one other keyspace declares that sequence.
 pub(super) fn qualified(state: &State, document: String) -> String {
+    // This runs in the leader's loop, and parsing thousands of tables takes a while.
+    if !document.contains("sequence") {
+        return document;
+    }
     let Ok(parsed) = Keyspace::parse(&document) else {
         return document;
     };

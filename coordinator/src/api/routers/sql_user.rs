@@ -1,0 +1,212 @@
+//! Carries out what one router asks on behalf of its SQL users: finds the user, has the core check its rights, and
+//! writes the audit log.
+
+use std::{str::FromStr, sync::Arc};
+
+use tokio::{sync::Mutex, time::timeout};
+use tonic::Status;
+use vt_coordinator_core::{
+    Core,
+    intent::{
+        self,
+        sql_users::{SqlUser, check},
+    },
+    log::{refusal::Refusal, state::State},
+};
+use vt_proto::{
+    ids::UserName,
+    wire::{
+        AlterVschema, ChangeKeyspace, Inspect, SessionAnswers, SessionQuestion,
+        session_question::What, workflow_question::What as Workflow,
+    },
+};
+use vt_tls::listen::Peer;
+
+use super::{ANSWER_TIME_MAX, Routers, TAKE_TIME_MAX, gather, gather_within};
+use crate::{
+    api::{
+        caller::{Call, Subject as _},
+        definitions::await_routers,
+        error,
+        guard::audited,
+        large_vschemas::{ahead, with_id},
+        workflows::Workflows,
+        write::{CONFLICTS_MAX, write},
+    },
+    node::Handle,
+};
+
+/// One router.
+pub(super) struct Asker {
+    pub node: Handle,
+    pub routers: Arc<Routers>,
+    pub workflows: Workflows,
+    pub peer: Peer,
+    /// The number of its stream.
+    pub link: u64,
+    /// The names in its users file, as of the last time that it was asked.
+    pub file_users: Mutex<Vec<String>>,
+}
+
+/// The method and the subject in the audit log. None: the request changes nothing.
+fn audit_of(what: &What) -> Option<(&'static str, String)> {
+    Some(match what {
+        What::AlterVschema(it) => (
+            "vitrail.v1.RouterLink/AlterVschema",
+            format!("keyspace/{}", it.keyspace),
+        ),
+        What::ChangeKeyspace(it) => {
+            let method = match it.replica_set.as_str() {
+                "" => "vitrail.v1.RouterLink/DeleteKeyspace",
+                _ => "vitrail.v1.RouterLink/CreateKeyspace",
+            };
+            (method, format!("keyspace/{}", it.keyspace))
+        }
+        What::End(it) => (
+            "vitrail.v1.RouterLink/KillSession",
+            format!("session/{}", it.session),
+        ),
+        What::Workflow(question) => match question.what.as_ref()? {
+            Workflow::Start(it) => ("vitrail.v1.RouterLink/StartWorkflow", it.subject()),
+            Workflow::Change(it) => ("vitrail.v1.RouterLink/ChangeWorkflow", it.subject()),
+            Workflow::List(_) | Workflow::Plan(_) => return None,
+        },
+        _ => return None,
+    })
+}
+
+fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
+    text.parse().map_err(|error: T::Err| Refusal::Invalid {
+        reason: error.to_string(),
+    })
+}
+
+impl Asker {
+    pub(super) async fn answer(&self, question: SessionQuestion) -> Result<SessionAnswers, Status> {
+        let what = match question.what {
+            // It only empties caches, and needs no user.
+            Some(What::TablesChanged(_)) => return Ok(self.relay(question).await),
+            Some(what) => what,
+            // A newer router's, which has to find that nothing was done.
+            None => return Ok(SessionAnswers::default()),
+        };
+        let (user, audit) = (question.user.parse::<UserName>().ok(), audit_of(&what));
+        let serving = self.serve(user.clone(), question.is_administrator, what);
+        let Some((method, subject)) = audit else {
+            return serving.await;
+        };
+        let mut call = Call::new(self.peer.clone(), method);
+        call.user = user;
+        call.note(String::new(), format!("{subject:.200}"));
+        audited(call, serving).await
+    }
+
+    async fn serve(
+        &self,
+        name: Option<UserName>,
+        is_administrator: bool,
+        what: What,
+    ) -> Result<SessionAnswers, Status> {
+        let name =
+            name.ok_or_else(|| Status::permission_denied("the request names no SQL user"))?;
+        let user = self.find(&name).await?;
+        let look =
+            move |core: &Core, _: &_| check(core.state(), &user, &what).map(|()| (user, what));
+        let checked = self.node.read(false, look).await.map_err(error::of_read)?;
+        let (user, what) = checked.map_err(|refusal| match refusal {
+            Refusal::Invalid { reason } => Status::permission_denied(reason),
+            other => error::of_refusal(&other),
+        })?;
+        let done = |()| SessionAnswers {
+            is_done: true,
+            ..SessionAnswers::default()
+        };
+        match what {
+            What::AlterVschema(change) => self.alter_vschema(change, name).await.map(done),
+            What::ChangeKeyspace(change) => self.change_keyspace(change, name).await.map(done),
+            What::Workflow(question) => Ok(SessionAnswers {
+                workflow: Some(self.workflows.answer(&user, question).await?),
+                ..SessionAnswers::default()
+            }),
+            what => {
+                let question = SessionQuestion {
+                    id: 0,
+                    user: name.to_string(),
+                    is_administrator: is_administrator && user.is_administrator(),
+                    what: Some(what),
+                };
+                Ok(self.relay(question).await)
+            }
+        }
+    }
+
+    /// As in the routers, a record counts more than an entry of the same name in the users file.
+    async fn find(&self, name: &UserName) -> Result<SqlUser, Status> {
+        let wanted = name.clone();
+        let look = move |core: &Core, _: &_| Some(core.state().users.get(&wanted)?.value.clone());
+        if let Some(user) = self.node.read(false, look).await.map_err(error::of_read)? {
+            return Ok(SqlUser::Recorded(user));
+        }
+        let mut known = self.file_users.lock().await;
+        let is_in = |names: &[String]| names.iter().any(|it| it == name.as_str());
+        if !is_in(&known) {
+            *known = self.ask_for_file_users().await?;
+        }
+        match is_in(&known) {
+            true => Ok(SqlUser::Administrator),
+            false => Err(Status::permission_denied(format!(
+                "there is no user {name}, neither in the topology nor in this router's users file"
+            ))),
+        }
+    }
+
+    /// Routers of earlier releases answer this too.
+    async fn ask_for_file_users(&self) -> Result<Vec<String>, Status> {
+        let question = SessionQuestion {
+            what: Some(What::Inspect(Inspect::default())),
+            ..SessionQuestion::default()
+        };
+        let asked = self.routers.send(question, |link, _| link == self.link);
+        let answer = gather_within(asked, TAKE_TIME_MAX).await.answers.pop();
+        match answer.and_then(|it| it.answer?.inspection) {
+            Some(inspection) => Ok(inspection.file_users),
+            None => Err(Status::unavailable(
+                "this router did not tell the coordinator who is in its users file: try again, or upgrade its agent",
+            )),
+        }
+    }
+
+    async fn relay(&self, question: SessionQuestion) -> SessionAnswers {
+        gather(self.routers.ask_others(self.link, question)).await
+    }
+
+    async fn alter_vschema(&self, change: AlterVschema, user: UserName) -> Result<(), Status> {
+        let build = move |state: &State, now| {
+            let asked = (change.statement.as_str(), user.as_str());
+            intent::alter_vschema(state, &name(&change.keyspace)?, asked, "", now)
+        };
+        let build = ahead(&self.node, 0, build).await?;
+        let make =
+            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
+        let written = write(&self.node, String::new(), CONFLICTS_MAX, make).await?;
+        // A router of an earlier release waits only a little longer than a second in all.
+        let _ = timeout(
+            ANSWER_TIME_MAX / 2,
+            await_routers(&self.routers, written.revision),
+        )
+        .await;
+        Ok(())
+    }
+
+    async fn change_keyspace(&self, change: ChangeKeyspace, user: UserName) -> Result<(), Status> {
+        let make = move |core: &Core, id: &str, now| {
+            let home = Some(&change.replica_set).filter(|it| !it.is_empty());
+            let home = home.map(|it| name(it)).transpose()?;
+            let asked = (home.as_ref(), user.as_str());
+            intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
+        };
+        write(&self.node, String::new(), CONFLICTS_MAX, make)
+            .await
+            .map(drop)
+    }
+}

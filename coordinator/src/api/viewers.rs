@@ -1,0 +1,31 @@
+//! What a viewer and the console's public page may read: no values of rows, and no names of SQL users. Text is hidden
+//! unless it is listed as harmless, so that a new field, finding or event is hidden until somebody has looked at it.
+//!
+//! `fields` lists the fields of messages, `messages` rewrites answers by that list, and `texts` has the rules for
+//! findings, events and statements.
+
+use tonic::Status;
+
+use super::caller;
+
+mod fields;
+mod messages;
+#[cfg(test)]
+mod tests;
+mod texts;
+
+pub use messages::{body, message};
+pub use texts::{event, finding, statement};
+
+/// Stands in place of a hidden text.
+pub const HIDDEN: &str = "(hidden)";
+
+/// An answer to a request for one user would tell a viewer whether it has guessed a name.
+pub(super) fn refuse_lookup_of_user(is_lookup: bool) -> Result<(), Status> {
+    match is_lookup && caller::is_viewer() {
+        true => Err(Status::permission_denied(
+            "the role viewer cannot look up an SQL user by name: list them all, or use a certificate with the role operator",
+        )),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,221 @@
+//! Findings, events and statements as a viewer may read them. Their sentences say what happened first, and quote an
+//! agent or MySQL only after a colon, so many of them can be shown up to there.
+
+use vt_coordinator_core::{findings::Finding, log::records::RecordKind};
+use vt_proto::{
+    audit::{EventKind, EvidenceName, FindingId},
+    topology::AuditEvent,
+};
+use vt_sql::{LexOptions, Lexer, TokenKind};
+
+use super::HIDDEN;
+use crate::api::caller::REQUESTED_BY;
+
+const ASK_AN_OPERATOR: &str = "An operator gets the details from `vtctl doctor`";
+
+fn up_to(text: &str, end: &str) -> String {
+    match text.split_once(end) {
+        Some((beginning, _)) => format!("{beginning}{end}{HIDDEN}"),
+        None => text.to_owned(),
+    }
+}
+
+pub fn finding(finding: &Finding) -> Finding {
+    use FindingId::*;
+    let (sentence, next_step) = (&finding.sentence, finding.next_step.as_str());
+    let (sentence, next_step) = match finding.id {
+        BackupOld | CertificateSoon | ClockOff | CoordinatorMissing | DiskFailing | DiskFull
+        | DiskSoonFull | Dns | Drained | FilesShort | Held | HostSetting | MemoryShort
+        | MysqldSetting | NotBackedUp | OneLossStopsWrites | ProgramReplaced | RowsDiffer
+        | SharedAccount | SwitchUnverified | TablesNotCopied | TabletSilent | TransactionsLost
+        | VersionMixed | WorkflowStopped => (sentence.clone(), next_step),
+        AccountRefused | BackupTrouble | Blocked | IdsDoubled | MysqldDown | NoPrimary
+        | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
+            (up_to(sentence, ": "), next_step)
+        }
+        // Their next steps name the user who holds a lock.
+        Lag => (sentence.clone(), ASK_AN_OPERATOR),
+        LockWait => (up_to(sentence, "; "), ASK_AN_OPERATOR),
+        #[allow(
+            unreachable_patterns,
+            reason = "a new finding is hidden until it is listed above"
+        )]
+        _ => (
+            format!("{} has the finding {}", finding.subject, finding.id),
+            ASK_AN_OPERATOR,
+        ),
+    };
+    Finding {
+        sentence,
+        next_step: next_step.to_owned(),
+        ..finding.clone()
+    }
+}
+
+/// Events of earlier releases are stored too, so a rule must hold for every wording that a kind has ever had.
+fn event_message(event: &AuditEvent) -> Option<String> {
+    use EventKind::*;
+    let message = &event.message;
+    if event.kind.starts_with("revocation.") {
+        return Some(message.clone());
+    }
+    match EventKind::ALL.iter().find(|it| event.kind == **it)? {
+        AckerAdded
+        | AckerRemoved
+        | AckerSilent
+        | ArchiveForked
+        | ArchiveGap
+        | ArchiveMoved
+        | BackupAsked
+        | BackupBegun
+        | BackupChanged
+        | BackupDeleted
+        | BackupExpired
+        | BackupFound
+        | BackupRules
+        | BackupStored
+        | BackupVerified
+        | CoordinatorAdded
+        | CoordinatorJoined
+        | CoordinatorLeads
+        | CoordinatorLeaving
+        | CoordinatorMembership
+        | CoordinatorMoved
+        | CoordinatorRemoved
+        | CoordinatorReplaced
+        | CoordinatorRestored
+        | DurabilityAsked
+        | DurabilityKept
+        | DurabilityOrdered
+        | DurabilityRaised
+        | FailoverForm
+        | FailoverFreeDonor
+        | FailoverOpen
+        | FailoverRaise
+        | FailoverReveal
+        | FollowAsked
+        | FollowBegun
+        | FollowForgotten
+        | FollowOpened
+        | HoldBegun
+        | HoldEnded
+        | KeyspaceChanged
+        | LostForget
+        | LostKept
+        | ReplicaReadmitted
+        | ReplicaSetDeleted
+        | RestoreAsked
+        | RestoreBegun
+        | RestoreDone
+        | RestoreInstalling
+        | SchemaAsked
+        | SchemaDone
+        | StoreAdded
+        | StoreRemoved
+        | SwitchoverAsked
+        | SwitchoverEstablish
+        | SwitchoverHold
+        | TablesNotCopied
+        | TabletChanged
+        | TabletDeleted
+        | TabletDrained
+        | TabletRefused
+        | TabletRegistered
+        | TabletUndrained
+        | VschemaRulesApplied
+        | WorkflowFinished
+        | WorkflowStarted
+        | WorkflowSwitched => Some(message.clone()),
+        AckerKept
+        | AckerLost
+        | BackupDamaged
+        | BackupFailed
+        | BackupYielded
+        | FailoverEstablish
+        | FailoverRestartInPlace
+        | FailoverRevoke
+        | RestoreFailed
+        | SwitchoverDisk
+        | SwitchoverDrain
+        | SwitchoverLoad
+        | SwitchoverTakenBack
+        | WorkflowChanged
+        | WorkflowStopped => Some(up_to(message, ": ")),
+        // By SQL, they name the user.
+        KeyspaceCreated | KeyspaceDeleted if message.starts_with("keyspace ") => {
+            Some(message.clone())
+        }
+        VschemaApplied if message.starts_with("a vschema of ") => Some(message.clone()),
+        _ => None,
+    }
+}
+
+pub fn event(event: &AuditEvent) -> AuditEvent {
+    let kind = event.subject.split('/').next().unwrap_or_default();
+    let is_named = kind == "cluster"
+        || kind
+            .parse::<RecordKind>()
+            .is_ok_and(|it| it != RecordKind::User);
+    let evidence = |(name, value): &(String, String)| {
+        let is_shown = match name.as_str() {
+            REQUESTED_BY => value.starts_with("operator "),
+            // An operator's reason for dropping a user may name it.
+            "reason" => is_named,
+            name => EvidenceName::ALL.iter().any(|it| it.word() == name),
+        };
+        (
+            name.clone(),
+            if is_shown { value } else { HIDDEN }.to_owned(),
+        )
+    };
+    AuditEvent {
+        time_unix_ms: event.time_unix_ms,
+        kind: event.kind.clone(),
+        subject: match is_named {
+            true => event.subject.clone(),
+            false => format!("{kind}/{HIDDEN}"),
+        },
+        message: event_message(event).unwrap_or_else(|| HIDDEN.to_owned()),
+        evidence: event.evidence.iter().map(evidence).collect(),
+    }
+}
+
+/// Without literals and comments. It ends where the name of an account may follow, since that needs no quotes.
+pub fn statement(sql: &str) -> String {
+    let (bytes, mut shown, mut before) = (sql.as_bytes(), String::new(), &b""[..]);
+    let is_among = |word: &[u8], words: &str| {
+        words
+            .split(' ')
+            .any(|it| it.as_bytes().eq_ignore_ascii_case(word))
+    };
+    for token in Lexer::new(bytes, &LexOptions::default()) {
+        let text = token.span.of(bytes);
+        let names_accounts = is_among(text, "DEFINER GRANT GRANTS REVOKE")
+            || is_among(text, "USER ROLE PASSWORD")
+                && is_among(before, "ALTER CREATE DEFAULT DROP RENAME SET");
+        match token.kind {
+            TokenKind::Word if names_accounts => {
+                return format!("{shown}{} {HIDDEN}", String::from_utf8_lossy(text));
+            }
+            // Where a string with a backslash ends depends on the sql_mode, which is not known here.
+            TokenKind::Text if text.contains(&b'\\') => return shown + HIDDEN,
+            TokenKind::Unclear => return shown + HIDDEN,
+            TokenKind::Word
+            | TokenKind::QuotedName
+            | TokenKind::SystemVariable
+            | TokenKind::Placeholder
+            | TokenKind::Semicolon
+            | TokenKind::Symbol => {
+                shown.push_str(&String::from_utf8_lossy(text));
+                before = text;
+            }
+            kind if kind.is_trivia() || kind == TokenKind::OptimizerHint => {
+                if !shown.is_empty() && !shown.ends_with(' ') {
+                    shown.push(' ');
+                }
+            }
+            _ => shown.push('?'),
+        }
+    }
+    shown
+}

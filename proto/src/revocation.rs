@@ -1,0 +1,64 @@
+//! The record of a revoked certificate or console link.
+
+use std::{fmt, str::FromStr};
+
+const ID_DIGITS: usize = 32;
+
+/// Names a certificate's key or a console link: 32 hex digits in lower case.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RevokedId(String);
+
+impl RevokedId {
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for RevokedId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+impl FromStr for RevokedId {
+    type Err = &'static str;
+
+    /// The error does not quote the text, which may be a link given by mistake.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit()) {
+            true => Ok(Self(text.to_ascii_lowercase())),
+            false => Err("an ID has 32 hex digits"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revocation {
+    pub id: RevokedId,
+    /// For a console link: the time by which it has expired. None: a certificate.
+    pub link_ends_unix_ms: Option<u64>,
+    /// Such as `operator ann`. Empty if it is not known.
+    pub holder: String,
+    pub reason: String,
+    pub revoked_unix_ms: u64,
+}
+
+impl Revocation {
+    pub fn is_link(&self) -> bool {
+        self.link_ends_unix_ms.is_some()
+    }
+}
+
+/// As in `certificate 0123... of operator ann`.
+impl fmt::Display for Revocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.is_link() {
+            true => "console link",
+            false => "certificate",
+        };
+        match self.holder.as_str() {
+            "" => write!(f, "{what} {}", self.id),
+            holder => write!(f, "{what} {} of {holder}", self.id),
+        }
+    }
+}
