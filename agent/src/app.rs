@@ -44,7 +44,7 @@ use crate::{
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
-    mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures},
+    mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures, passwords},
     row_check::RowChecker,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
@@ -61,6 +61,7 @@ mod health;
 mod inspection;
 mod line;
 mod names;
+mod security;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -84,6 +85,8 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
     vt_process::register(&mut registry);
+    security::register(&config, &mut registry);
+    passwords::follow(&config).await;
     // The files are looked at as long as this lives.
     let (incoming, live) = open_door(&config, &mut registry).await?;
     let line = Line::new(&config, live.clone());
@@ -191,15 +194,7 @@ fn row_checker(
     line: &Line,
     supervisor: Option<&Handle>,
 ) -> anyhow::Result<Option<Arc<RowChecker>>> {
-    // It logs in to the primary with the routers' password, so it is at least as careful as the router.
-    let wanted = match config.router.as_ref().map(|it| it.server_tls) {
-        Some(config::ServerTls::Verify) => config::ServerTls::Verify,
-        _ => config::ServerTls::Encrypt,
-    };
-    let (tls, state) = (
-        server_tls(wanted, line.tls.as_ref())?,
-        line.tasks.row_check.clone(),
-    );
+    let (tls, state) = (config.peer_tls()?, line.tasks.row_check.clone());
     Ok(supervisor.map(|it| RowChecker::new(config, tls, it.reports.clone(), state)))
 }
 
@@ -419,7 +414,7 @@ fn start_router(
     };
     let backend = vt_router::Credentials {
         user: APP_USER.to_owned(),
-        password: config.credentials.app.expose().to_owned(),
+        password: config.credentials.app.clone(),
     };
     let users = users::load(&section.users_file)?;
     let mut routing = vt_router::Config::new(section.listen, users, backend);
@@ -451,7 +446,7 @@ fn start_router(
     routing.elsewhere = Some(elsewhere);
     routing.archives = archives.map(|it| Arc::new(it) as _);
     routing.tls = files::client_tls(section, live)?;
-    routing.server_tls = server_tls(section.server_tls, live)?;
+    routing.server_tls = server_tls(config.server_tls, live)?;
     let registry = registry.sub_registry_with_prefix("vt_router");
     let started = Router::start(routing, topology.clone(), registry);
     let handle = started.map_err(|error| {

@@ -12,6 +12,8 @@ use std::{
 
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use vt_agent_core::locks::APPLIER_WAIT_MS_DEFAULT;
+use vt_client::ClientTls;
+pub use vt_client::Secret;
 use vt_proto::{
     ids::{CellName, ReplicaSetName, TabletAlias},
     text::line_of,
@@ -19,46 +21,15 @@ use vt_proto::{
 };
 use vt_tls::files::TlsFiles as ControlTls;
 
+pub use self::credentials::{Credentials, Password, PasswordFile};
 use self::section::{Section, endpoint, socket_address};
 pub use self::{audit::AuditConfig, limits::RouterLimits};
 
 mod audit;
 mod control;
+mod credentials;
 mod limits;
 mod section;
-
-/// A password; never shown.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Wraps a password.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    /// The password itself, for the one place that needs it.
-    pub fn expose(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(secret)")
-    }
-}
-
-/// The internal accounts' passwords; the same on all hosts of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Credentials {
-    /// vt_admin@localhost: the agent's administrative connection over the unix socket.
-    pub admin: Secret,
-    /// The other tablets' accounts, which replicate, and vt_clone.
-    pub replication: Secret,
-    /// vt_app: the router's backend connections.
-    pub app: Secret,
-}
 
 /// What this host's mysqld is in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,10 +66,10 @@ pub struct TlsFiles {
     pub client_ca: Option<PathBuf>,
 }
 
-/// How the router reaches the servers of other hosts.
+/// How the servers of other hosts are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ServerTls {
-    /// In plain text.
+    /// The router's statements travel in plain text; all else is encrypted.
     Off,
     /// Encrypted, whoever answers.
     #[default]
@@ -113,7 +84,8 @@ pub struct RouterConfig {
     pub listen: SocketAddr,
     pub users_file: PathBuf,
     pub tls: Option<TlsFiles>,
-    pub server_tls: ServerTls,
+    /// As [`Config::server_tls`], where `[router]` has the key.
+    server_tls: Option<ServerTls>,
     /// Statements that take longer are ended.
     pub statement_time_max: Option<Duration>,
     /// Transactions that are open for longer are rolled back.
@@ -177,12 +149,34 @@ pub struct Config {
     pub http_listen: SocketAddr,
     /// For coordinators and for its own pages; None: plaintext, on loopback.
     pub tls: Option<ControlTls>,
+    pub server_tls: ServerTls,
     pub credentials: Credentials,
     /// Both or neither: a tablet is one mysqld under this agent.
     pub tablet: Option<(TabletConfig, MysqldConfig)>,
     pub router: Option<RouterConfig>,
     pub tracing: Option<TracingConfig>,
     pub log: LogConfig,
+}
+
+impl Config {
+    /// The file with the CAs that verify the servers of other hosts. None: any certificate is accepted.
+    pub fn server_ca(&self) -> Option<&Path> {
+        let files = self
+            .tls
+            .as_ref()
+            .filter(|_| self.server_tls == ServerTls::Verify);
+        files.map(|it| it.ca.as_path())
+    }
+
+    /// For the agent's own connections to the servers of other hosts.
+    pub fn peer_tls(&self) -> anyhow::Result<ClientTls> {
+        if let Some(ca) = self.server_ca() {
+            return Ok(ClientTls::VerifiedBy(ca.to_owned()));
+        }
+        let any = vt_router::net::server_tls::ServerTls::encrypt()?.config();
+        any.map(ClientTls::Config)
+            .ok_or_else(|| anyhow::anyhow!("TLS cannot be configured"))
+    }
 }
 
 /// Everything that is wrong, one mistake a line.
@@ -251,19 +245,32 @@ fn resolve(path: &Path, table: toml::Table, errors: &mut Vec<String>) -> Option<
         );
     }
     let tls = control::resolve(&mut root, &coordinators, http_listen, errors);
+    let router = router.map(|section| resolve_router(section, tls.is_some(), errors));
+    let of_router = router.as_ref().and_then(|it| it.as_ref()?.server_tls);
+    let server_tls = server_tls(&mut root, tls.is_some());
+    if server_tls
+        .zip(of_router)
+        .is_some_and(|(one, other)| one != other)
+    {
+        root.mistake("server_tls has another value in [router]: remove one of the two");
+    }
     root.finish(errors);
 
+    let has_tablet = tablet.is_some();
     let tablet = tablet.and_then(|section| resolve_tablet(section, errors));
     let mysqld = mysqld.and_then(|section| resolve_mysqld(section, data_dir.as_deref(), errors));
-    let router = router.map(|section| resolve_router(section, tls.is_some(), errors));
     let tracing = tracing.map(|section| resolve_tracing(section, errors));
     let log = log.map_or(Some(default_log()), |section| resolve_log(section, errors));
-    let credentials = credentials_file.and_then(|file| load_credentials(&file, errors));
+    let credentials = credentials_file.and_then(|path| {
+        let file = PasswordFile::load(&path, has_tablet).map_err(|found| errors.extend(found));
+        Some(Credentials::new(path, file.ok()?))
+    });
     Some(Config {
         coordinators,
         data_dir: data_dir?,
         http_listen: http_listen?,
         tls,
+        server_tls: server_tls.or(of_router).unwrap_or_default(),
         credentials: credentials?,
         tablet: tablet.zip(mysqld),
         router: match router {
@@ -344,17 +351,7 @@ fn resolve_router(
     let listen = section.required("listen", socket_address);
     let users_file = section.path("users_file");
     let tls = resolve_router_tls(&mut section);
-    let server_tls = section.optional_as("server_tls", |text| match text.as_str() {
-        "off" => Ok(ServerTls::Off),
-        "encrypt" => Ok(ServerTls::Encrypt),
-        "verify" if has_ca => Ok(ServerTls::Verify),
-        "verify" => {
-            Err("\"verify\" needs [tls], whose CAs verify the servers' certificates".to_owned())
-        }
-        other => Err(format!(
-            "'{other}' is not \"off\", \"encrypt\" or \"verify\""
-        )),
-    });
+    let server_tls = server_tls(&mut section, has_ca);
     let statement_time_max = section.seconds("statement_time_max_s");
     let transaction_time_max = section.seconds("transaction_time_max_s");
     let client_write_time_max = section.seconds("client_write_time_max_s");
@@ -389,7 +386,7 @@ fn resolve_router(
         listen: listen?,
         users_file: users_file?,
         tls,
-        server_tls: server_tls.unwrap_or_default(),
+        server_tls,
         statement_time_max,
         transaction_time_max,
         is_tls_required,
@@ -405,6 +402,20 @@ fn resolve_router(
         read_wait,
         slow_statement,
         log_one_of,
+    })
+}
+
+fn server_tls(section: &mut Section, has_ca: bool) -> Option<ServerTls> {
+    section.optional_as("server_tls", |text| match text.as_str() {
+        "off" => Ok(ServerTls::Off),
+        "encrypt" => Ok(ServerTls::Encrypt),
+        "verify" if has_ca => Ok(ServerTls::Verify),
+        "verify" => {
+            Err("\"verify\" needs [tls], whose CAs verify the servers' certificates".to_owned())
+        }
+        other => Err(format!(
+            "'{other}' is not \"off\", \"encrypt\" or \"verify\""
+        )),
     })
 }
 
@@ -510,51 +521,6 @@ fn resolve_log(mut section: Section, errors: &mut Vec<String>) -> Option<LogConf
     Some(LogConfig {
         format: format?,
         filter,
-    })
-}
-
-/// CHANGE REPLICATION SOURCE TO takes no longer one.
-const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
-
-fn load_credentials(path: &Path, errors: &mut Vec<String>) -> Option<Credentials> {
-    if let Err(error) = check_secret_permissions(path) {
-        errors.push(format!("credentials_file {error}"));
-        return None;
-    }
-    let table = match read_table(path) {
-        Ok(table) => table,
-        Err(error) => {
-            errors.push(error);
-            return None;
-        }
-    };
-    let mut root = Section::new(path, "", table);
-    let mut passwords = Vec::new();
-    for name in ["admin", "replication", "app"] {
-        let Some(mut section) = root.section(name) else {
-            root.mistake(&format!("[{name}] is missing"));
-            continue;
-        };
-        passwords.extend(section.required("password", |text| {
-            if text.is_empty() {
-                return Err("it is empty".to_owned());
-            }
-            if name == "replication" && text.len() > REPLICATION_PASSWORD_LENGTH_MAX {
-                return Err(format!(
-                    "it has {} characters, and MySQL limits replication passwords to {REPLICATION_PASSWORD_LENGTH_MAX}",
-                    text.len()
-                ));
-            }
-            Ok(Secret(text))
-        }));
-        section.finish(errors);
-    }
-    root.finish(errors);
-    let [admin, replication, app] = <[Secret; 3]>::try_from(passwords).ok()?;
-    Some(Credentials {
-        admin,
-        replication,
-        app,
     })
 }
 

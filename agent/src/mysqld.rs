@@ -22,6 +22,7 @@ pub mod lock_waits;
 pub mod lost;
 pub mod my_cnf;
 pub mod orphans;
+pub mod passwords;
 pub mod prepared;
 pub mod probe;
 pub mod purge;

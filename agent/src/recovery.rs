@@ -34,6 +34,8 @@ const CLEANING_PERIOD: Duration = Duration::from_millis(CLEANING_MS);
 pub struct Recovery {
     pub socket: PathBuf,
     pub credentials: Credentials,
+    /// For the primaries of other replica sets.
+    pub tls: vt_client::ClientTls,
     pub topology: Topology,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     /// For the reports: this server has the tables and privileges.

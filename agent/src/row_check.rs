@@ -21,9 +21,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use vt_backup::Server;
-use vt_client::{Account, Address};
+use vt_client::{Account, Address, ClientTls};
 use vt_proto::wire::{RowCheck, RowCheckOrder};
-use vt_router::net::server_tls::ServerTls;
 use vt_store::now_ms;
 use vt_workflow::replicas::{Pace, compare};
 
@@ -42,7 +41,7 @@ pub struct RowChecker {
     own: Server,
     /// For the primary.
     account: Account,
-    tls: ServerTls,
+    tls: ClientTls,
     reports: watch::Receiver<Option<Arc<Outgoing>>>,
     state: watch::Sender<RowCheck>,
     /// The latest orders, which the loop carries out.
@@ -60,7 +59,7 @@ impl RowChecker {
     /// Loads the stored result into `state`. It must be there before the first report.
     pub fn new(
         config: &Config,
-        tls: ServerTls,
+        tls: ClientTls,
         reports: watch::Receiver<Option<Arc<Outgoing>>>,
         state: watch::Sender<RowCheck>,
     ) -> Arc<Self> {
@@ -83,7 +82,7 @@ impl RowChecker {
             own: own_server(config),
             account: Account {
                 user: APP_USER.to_owned(),
-                password: config.credentials.app.expose().to_owned(),
+                password: config.credentials.app.clone(),
             },
             tls,
             reports,
@@ -159,10 +158,7 @@ impl RowChecker {
             .and_then(|it| it.report.replication.as_ref());
         let source = replication.context("it is not replicating")?.source.clone();
         let primary = Server {
-            address: Address::Tcp(
-                source,
-                self.tls.config().context("TLS cannot be configured")?,
-            ),
+            address: Address::Tcp(source, self.tls.clone()),
             account: self.account.clone(),
         };
         let pace = if self.state.borrow().id.is_empty() {

@@ -20,7 +20,7 @@ use vt_proto::{
 use vt_store::Progress;
 
 use self::work::Work;
-use crate::{config::Config, tasks::frames};
+use crate::{config::Config, mysqld::passwords, tasks::frames};
 
 mod options;
 mod replay;
@@ -36,16 +36,17 @@ const OOM_SCORE: &str = "800";
 
 /// `is_background`: no writer waits for it, so it gets a low priority.
 pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
-    as_child(is_background, async |line| serve(config, line).await)
+    as_child(config, is_background, serve)
 }
 
 pub fn run_workflow(config: Config) -> anyhow::Result<()> {
-    as_child(false, async |line| workflow::serve(config, line).await)
+    as_child(config, false, workflow::serve)
 }
 
 fn as_child(
+    config: Config,
     is_background: bool,
-    work: impl AsyncFnOnce(UnixStream) -> anyhow::Result<()>,
+    work: impl AsyncFnOnce(Config, UnixStream) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     // None of these is needed for the task to be right, and a container may forbid them.
     let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
@@ -62,7 +63,10 @@ fn as_child(
         .worker_threads(cores.div_ceil(2).min(2))
         .enable_all()
         .build()?;
-    let outcome = runtime.block_on(async { work(UnixStream::from_std(line)?).await });
+    let outcome = runtime.block_on(async {
+        passwords::follow(&config).await;
+        work(config, UnixStream::from_std(line)?).await
+    });
     // A thread may hang in a folder that does not answer.
     runtime.shutdown_background();
     outcome

@@ -193,6 +193,8 @@ words! {
         Dns = "dns",
         AccountRefused = "account-refused",
         MysqldSetting = "mysqld-setting",
+        WeakSetting = "weak-setting",
+        PasswordChange = "password-change",
         RestoreGap = "restore-gap",
         BackupOld = "backup-old",
         BackupTrouble = "backup-trouble",

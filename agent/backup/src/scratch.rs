@@ -172,11 +172,11 @@ impl Scratch {
     pub async fn start(mysqld: &Mysqld, folder: &Path, manifest: &Manifest) -> Result<Self> {
         let account = Account {
             user: USER.into(),
-            password: random_password(),
+            password: random_password().into(),
         };
         let (place, password, user) = (
             folder.to_owned(),
-            account.password.clone(),
+            account.password.expose().to_owned(),
             mysqld.user.clone(),
         );
         let handle = blocking(move || prepare(&place, &password, user.as_deref()))

@@ -1,9 +1,9 @@
 //! One connection to a server: the login, packets and plain queries.
 
-use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, io, path::PathBuf, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::pki_types::ServerName;
 use thiserror::Error;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -21,6 +21,8 @@ use vt_wire::{
     response::{self, ErrPacket},
 };
 
+use crate::{ClientTls, Secret};
+
 /// Time to reach a server and log in.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// For a statement whose work does not grow with the rows.
@@ -31,8 +33,6 @@ const OWN_PAYLOAD_LENGTH_MAX: usize = 16 << 20;
 const PAYLOAD_LENGTH_LIMIT: usize = (1 << 30) + (1 << 20);
 const READ_LENGTH: usize = 256 << 10;
 const UTF8MB4_GENERAL: u8 = 45;
-
-pub type ClientTls = Arc<ClientConfig>;
 
 /// Where a server is reached. What leaves the host is encrypted.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ impl fmt::Display for Address {
 #[derive(Clone)]
 pub struct Account {
     pub user: String,
-    pub password: String,
+    pub password: Secret,
 }
 
 impl fmt::Debug for Account {
@@ -299,11 +299,11 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
         return Err(ConnectionError::refused(&payload));
     }
     let greeting = Greeting::parse(&payload)?;
-    let mut login = PasswordLogin::new(account.password.as_bytes(), greeting.nonce);
+    let mut login = PasswordLogin::new(account.password.expose().as_bytes(), greeting.nonce);
     let mut answer = answer_to(&greeting, account, &login);
     connection.number = greeting.connection_id;
     connection.version = String::from_utf8_lossy(&greeting.server_version).into_owned();
-    if let Address::Tcp(endpoint, config) = address {
+    if let Address::Tcp(endpoint, tls) = address {
         if !greeting.capabilities.contains(Capabilities::SSL) {
             return Err(ConnectionError::Protocol(
                 "the server does not offer TLS, which is required for TCP connections: enable TLS on that server",
@@ -314,7 +314,7 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
         let name = ServerName::try_from(endpoint.host.clone()).map_err(|_| {
             ConnectionError::Protocol("the server's host name is not a valid TLS server name")
         })?;
-        let connector = TlsConnector::from(Arc::clone(config));
+        let connector = TlsConnector::from(tls.config().await?);
         let plain = std::mem::replace(&mut connection.stream, Box::new(tokio::io::empty()));
         connection.stream = Box::new(connector.connect(name, plain).await?);
     }

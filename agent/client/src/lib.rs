@@ -3,5 +3,9 @@
 
 mod connection;
 mod dump;
+mod secret;
+mod tls;
 
 pub use connection::*;
+pub use secret::Secret;
+pub use tls::ClientTls;

@@ -23,7 +23,7 @@ use vt_proto::{
 use vt_router::{RouterHandle, elsewhere::Questions, observe::activity::Watcher, users};
 use vt_tls::live::Live;
 
-use super::{Line, names};
+use super::{Line, names, security};
 use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
@@ -211,6 +211,7 @@ impl Inspector {
                 .map(String::from)
                 .collect(),
             mysqld_settings: self.mysqld_settings(),
+            security: Some(security::facts(&self.config)),
             unix_ms: 0,
         };
         facts

@@ -76,7 +76,7 @@ impl Line {
         tasks.spawn(self.uplink(config, handle, arrivals).run(cancel.clone()));
         let workflows = self.workflows((config, config_path), handle, news)?;
         tasks.spawn(workflows.run(cancel.clone()));
-        tasks.spawn(self.recovery(config, handle, topology).run(cancel.clone()));
+        tasks.spawn(self.recovery(config, handle, topology)?.run(cancel.clone()));
         Ok(())
     }
 
@@ -122,14 +122,20 @@ impl Line {
         })
     }
 
-    fn recovery(&self, config: &Config, handle: &Handle, topology: &Topology) -> Recovery {
-        Recovery {
+    fn recovery(
+        &self,
+        config: &Config,
+        handle: &Handle,
+        topology: &Topology,
+    ) -> anyhow::Result<Recovery> {
+        Ok(Recovery {
+            tls: config.peer_tls()?,
             socket: Layout::new(&config.data_dir, None).socket(),
             credentials: config.credentials.clone(),
             topology: topology.clone(),
             reports: handle.reports.clone(),
             is_ready: self.tasks.commits_atomically.clone(),
-        }
+        })
     }
 
     /// Only a tablet's orders name a store.

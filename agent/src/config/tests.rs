@@ -59,7 +59,7 @@ fn a_complete_file_is_read_with_its_defaults() {
         ..RouterLimits::default()
     };
     assert_eq!(router.limits, limits);
-    assert_eq!(router.server_tls, ServerTls::Verify);
+    assert_eq!(config.server_ca(), Some(Path::new("/ca.pem")));
     let tracing = config.tracing.as_ref().unwrap();
     assert_eq!(
         (tracing.collector.host.as_str(), tracing.collector.port),
@@ -73,6 +73,23 @@ fn a_complete_file_is_read_with_its_defaults() {
         !format!("{config:?}").contains("\"r\""),
         "secrets are masked"
     );
+}
+
+#[test]
+fn a_tablet_without_a_router_can_verify_servers() {
+    let with = |value: &str, end: &str| {
+        let text = |dir: &Path| {
+            format!(
+                "server_tls = '{value}'\n{}",
+                complete(dir).split(end).next().unwrap()
+            )
+        };
+        load_text(text).1
+    };
+    assert!(with("verify", "[router]").unwrap().server_ca().is_some());
+    assert!(with("encrypt", "[router]").unwrap().server_ca().is_none());
+    let error = with("encrypt", "[tracing]").unwrap_err().to_string();
+    assert!(error.contains("another value in [router]"), "{error}");
 }
 
 #[test]
@@ -196,7 +213,7 @@ fn plaintext_is_for_loopback_alone() {
     let (_dir, loaded) = load_text(|dir| plain(dir, "", ""));
     let config = loaded.unwrap();
     assert_eq!(config.tls, None);
-    assert_eq!(config.router.unwrap().server_tls, ServerTls::Encrypt);
+    assert_eq!(config.server_tls, ServerTls::Encrypt);
     for (from, to, expected) in [
         ("plaintext = true", "", "[tls] is missing"),
         ("plaintext = true", "plaintext = 1", "plaintext: must be"),

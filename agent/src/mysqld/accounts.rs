@@ -11,8 +11,8 @@ use std::fmt;
 use vt_proto::atomic_commit::{DECISIONS, GATE, SCHEMA};
 use vt_proto::user::{STREAM_USER, stream_password};
 
-use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS};
-use crate::config::Credentials;
+use super::{ADMIN_USER, APP_USER, CLONE_USER, INTERNAL_SCHEMAS, passwords};
+use crate::config::PasswordFile;
 
 /// The passwords of the internal accounts. They are never printed.
 #[derive(Clone)]
@@ -20,6 +20,16 @@ pub struct Passwords {
     pub admin: String,
     pub replication: String,
     pub app: String,
+}
+
+impl From<&PasswordFile> for Passwords {
+    fn from(file: &PasswordFile) -> Self {
+        Self {
+            admin: file.admin.used.clone(),
+            replication: file.replication.used.clone(),
+            app: file.app.used.clone(),
+        }
+    }
 }
 
 impl fmt::Debug for Passwords {
@@ -76,22 +86,25 @@ pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
 }
 
 /// Fits the accounts of restored data to this host, whose passwords may be others than at the time of the backup.
-pub(crate) fn after_restore(credentials: &Credentials) -> Result<Vec<String>, PasswordError> {
+pub(crate) fn after_restore(file: &PasswordFile) -> Result<Vec<String>, PasswordError> {
     let mut lines = vec!["SET SESSION group_concat_max_len = 16777216".to_owned()];
+    // A backup that was taken during a change has second passwords, which the supervisor then discards.
+    let unknown = passwords::attribute(passwords::UNKNOWN);
+    let lock = format!(" ACCOUNT LOCK {}", super::quoted(&unknown));
     for (user, host, password) in [
-        (ADMIN_USER, "localhost", &credentials.admin),
-        (CLONE_USER, "%", &credentials.replication),
-        (APP_USER, "%", &credentials.app),
+        (ADMIN_USER, "localhost", &file.admin),
+        (CLONE_USER, "%", &file.replication),
+        (APP_USER, "%", &file.app),
     ] {
-        let password = quoted(password.expose()).ok_or(PasswordError(user))?;
-        lines.push(format!("ALTER USER IF EXISTS '{user}'@'{host}' IDENTIFIED WITH caching_sha2_password BY {password}"));
+        let password = quoted(&password.used).ok_or(PasswordError(user))?;
+        lines.push(format!("ALTER USER IF EXISTS '{user}'@'{host}' IDENTIFIED WITH caching_sha2_password BY {password} {unknown}"));
     }
     // The supervisor makes the accounts of tablets again, and gives those of users their passwords when it unlocks them.
     for (verb, end, which) in [
         ("DROP", "", "LEFT(user, 4) = 'vtr_'"),
         (
             "ALTER",
-            " ACCOUNT LOCK",
+            lock.as_str(),
             "user_attributes->>'$.metadata.vitrail' IS NOT NULL",
         ),
     ] {

@@ -18,10 +18,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// It reads two small files.
 const RELOAD_LIMIT: Duration = Duration::from_secs(5);
 
-/// Tells the mysqld behind `socket` of each change, for ever.
+/// Tells the mysqld behind `socket` of each change, for ever. It begins with a reload, because the files may have
+/// changed while no agent ran.
 pub async fn renew(mut live: Live, socket: PathBuf, password: Secret) {
     loop {
-        live.changed().await;
         while let Err(error) = reload(&socket, &password).await {
             if matches!(error, AdminError::Unreachable(_)) {
                 // It reads them when it starts.
@@ -30,6 +30,7 @@ pub async fn renew(mut live: Live, socket: PathBuf, password: Secret) {
             tracing::warn!(%error, "mysqld could not reload its TLS certificate and keeps the old one; retrying");
             sleep(RETRY_PAUSE).await;
         }
+        live.changed().await;
     }
 }
 

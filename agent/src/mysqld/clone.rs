@@ -92,7 +92,7 @@ pub async fn clone_from(
     );
     conn.execute(&allow).await?;
     let statement = format!(
-        "CLONE INSTANCE FROM '{CLONE_USER}'@'{}':{} IDENTIFIED BY '{}'",
+        "CLONE INSTANCE FROM '{CLONE_USER}'@'{}':{} IDENTIFIED BY '{}' REQUIRE SSL",
         escaped(&donor.host),
         donor.port,
         escaped(password)
@@ -127,6 +127,15 @@ pub async fn clone_from(
         Ok(Err(error)) => Err(lost(error.to_string())),
         Err(_) => Err(lost("it does not answer".to_owned())),
     }
+}
+
+/// Makes the next CLONE refuse a donor whose certificate no CA in this file has signed; without a file, it accepts any.
+/// CLONE cannot check the certificate's host, so the caller must have logged in to the donor with that check.
+pub async fn trust(conn: &mut AdminConn, ca: Option<&Path>) -> Result<(), AdminError> {
+    let file = ca.map(|it| format!("'{}'", escaped(&it.to_string_lossy())));
+    let file = file.as_deref().unwrap_or("DEFAULT");
+    conn.execute(&format!("SET GLOBAL clone_ssl_ca = {file}"))
+        .await
 }
 
 /// Copies an old server into a new folder. mysqld goes on with its own data.

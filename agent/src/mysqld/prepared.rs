@@ -149,10 +149,7 @@ mod tests {
     use vt_proto::wire::{EndPrepared, ListPrepared, LostRequest};
 
     use super::*;
-    use crate::{
-        config::Secret,
-        mysqld::testing::{OPEN_WITH_TABLE, TestTablet},
-    };
+    use crate::mysqld::testing::{OPEN_WITH_TABLE, TestTablet};
 
     async fn ask(questions: &mpsc::Sender<Question>, what: What) -> LostAnswer {
         let request = LostRequest {
@@ -184,11 +181,7 @@ mod tests {
                 client.carry_out(&[statement]).await;
             }
         }
-        let credentials = Credentials {
-            admin: Secret::new(tablet.passwords.admin.clone()),
-            replication: Secret::new(tablet.passwords.replication.clone()),
-            app: Secret::new(tablet.passwords.app.clone()),
-        };
+        let credentials = Credentials::new(PathBuf::new(), tablet.password_file());
         let (others, _kept) = mpsc::channel(1);
         let questions = serve(others, tablet.layout().socket(), credentials);
         let names = async || {

@@ -127,6 +127,20 @@ impl TestTablet {
         self.service.start(&self.binaries).await.unwrap()
     }
 
+    /// A credentials file with its passwords.
+    pub fn password_file(&self) -> crate::config::PasswordFile {
+        let one = |used: &String| crate::config::Password {
+            used: used.clone(),
+            second: None,
+        };
+        crate::config::PasswordFile {
+            admin: one(&self.passwords.admin),
+            replication: one(&self.passwords.replication),
+            app: one(&self.passwords.app),
+            has_surplus: false,
+        }
+    }
+
     pub async fn admin(&self) -> AdminConn {
         let (socket, password) = (self.layout().socket(), &self.passwords.admin);
         eventually("a login", async || {

@@ -11,7 +11,6 @@ use vt_proto::{
     atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid},
     ids::ReplicaSetName,
 };
-use vt_router::net::server_tls::ServerTls;
 
 use super::Recovery;
 use crate::mysqld::APP_USER;
@@ -27,14 +26,11 @@ impl Peer {
             .replica_set(set)
             .context("there is no such replica set")?;
         let (_, endpoint) = route.primary.as_ref().context("it has no primary")?;
-        let tls = ServerTls::encrypt()?
-            .config()
-            .context("TLS cannot be configured")?;
         let account = Account {
             user: APP_USER.to_owned(),
-            password: recovery.credentials.app.expose().to_owned(),
+            password: recovery.credentials.app.clone(),
         };
-        let address = Address::Tcp(endpoint.clone(), tls);
+        let address = Address::Tcp(endpoint.clone(), recovery.tls.clone());
         let mut peer = Self(Connection::open(&address, &account).await?);
         // Without gap locks no new commit waits for this session.
         peer.run("SET innodb_lock_wait_timeout = 1, transaction_isolation = 'READ-COMMITTED'")

@@ -77,7 +77,7 @@ pub async fn settle(
     be_alone(&mut conn).await?;
     let query = format!(
         "SELECT user, account_locked = 'N' AND repl_slave_priv = 'Y' FROM mysql.user \
-         WHERE host = '%' AND user LIKE '{REPLICATION_USERS}%'"
+         WHERE host = '%' AND LOCATE('{REPLICATION_USERS}', user) = 1"
     );
     let known: BTreeMap<String, bool> = conn.rows(&query).await?.into_iter().collect();
     let wanted: BTreeSet<String> = open.iter().cloned().collect();

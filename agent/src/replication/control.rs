@@ -1,7 +1,7 @@
 //! Controls the replication channel and its threads. `relay_log_recovery` must stay off: transactions that are
 //! acknowledged but not yet applied exist only in the relay log, which a full CHANGE REPLICATION SOURCE also discards.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use tokio::time::timeout;
 use vt_proto::topology::Endpoint;
@@ -95,17 +95,45 @@ pub async fn reset(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), Ad
     conn.execute_within("RESET REPLICA ALL", RESET_LIMIT).await
 }
 
-/// Configures a channel where there is none.
+fn ca_text(ca: Option<&Path>) -> String {
+    ca.map(|it| it.to_string_lossy().into_owned())
+        .unwrap_or_default()
+}
+
+/// mysqld reads the file at each connection, and checks the certificate's CA and host before it logs in.
+fn trust(ca: Option<&Path>) -> String {
+    format!(
+        "SOURCE_SSL_CA = '{}', SOURCE_SSL_VERIFY_SERVER_CERT = {}",
+        quoted(&ca_text(ca)),
+        u8::from(ca.is_some())
+    )
+}
+
+/// Whether the channel has this password and CA file. mysqld keeps those with which it was configured.
+pub async fn logs_in_with(
+    conn: &mut AdminConn,
+    password: &str,
+    ca: Option<&Path>,
+) -> Result<bool, AdminError> {
+    let query = "SELECT COALESCE(user_password, ''), COALESCE(ssl_ca, ''), ssl_verify_server_cert \
+                 FROM mysql.slave_master_info WHERE channel_name = ''";
+    let rows: Vec<(String, String, bool)> = conn.rows(query).await?;
+    Ok(rows == [(password.to_owned(), ca_text(ca), ca.is_some())])
+}
+
+/// Configures a channel where there is none. With `ca`, it verifies its source.
 pub async fn configure(
     conn: &mut AdminConn,
     source: &Endpoint,
     user: &str,
     password: &str,
+    ca: Option<&Path>,
 ) -> Result<(), AdminError> {
-    // TLS without verification: each server has its automatic certificate at least, and no settings that turn TLS off.
+    // Each server has its automatic certificate at least, and no settings that turn TLS off.
+    let trust = trust(ca);
     let statement = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', \
-         SOURCE_PASSWORD = '{}', SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, GET_SOURCE_PUBLIC_KEY = 1, \
+         SOURCE_PASSWORD = '{}', SOURCE_AUTO_POSITION = 1, SOURCE_SSL = 1, {trust}, GET_SOURCE_PUBLIC_KEY = 1, \
          SOURCE_CONNECT_RETRY = 1, SOURCE_RETRY_COUNT = {RETRY_COUNT}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
         quoted(&source.host),
         source.port,
@@ -123,10 +151,12 @@ pub async fn repoint(
     source: &Endpoint,
     user: &str,
     password: &str,
+    ca: Option<&Path>,
 ) -> Result<(), AdminError> {
+    let trust = trust(ca);
     let statement = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', SOURCE_PASSWORD = '{}', \
-         SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
+         {trust}, SOURCE_HEARTBEAT_PERIOD = {HEARTBEAT_PERIOD_S}",
         quoted(&source.host),
         source.port,
         quoted(user),

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use mysql_async::{Conn, Row, SslOpts, prelude::Queryable as _};
+use mysql_async::{Conn, Row, prelude::Queryable as _};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -180,11 +180,9 @@ impl Asking {
 
 async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
     // As the channel does: encrypted, and no certificate is verified.
-    let tls = SslOpts::default()
-        .with_danger_accept_invalid_certs(true)
-        .with_danger_skip_domain_validation(true);
     let options = options(&follow.source, (&follow.user, &follow.password.0));
-    let mut conn = Conn::new(options.ssl_opts(follow.tls.then_some(tls))).await?;
+    let mut conn =
+        Conn::new(options.ssl_opts(follow.tls.then(|| super::source::tls(None)))).await?;
     let read_only: Option<bool> = conn.query_first("SELECT @@global.read_only").await?;
     let channels = either(&mut conn, CHANNEL_QUERIES).await?;
     let applies = |row: &Row| {

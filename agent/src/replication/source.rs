@@ -3,9 +3,12 @@
 //! The query runs in the background on its own connection, and only while the replica may lack transactions that it
 //! acknowledged.
 
-use std::time::{Duration, Instant};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use mysql_async::{Conn, OptsBuilder, SslOpts, prelude::Queryable};
 use tokio::{task::JoinSet, time::timeout};
 use vt_agent_core::Channel;
 use vt_proto::{epoch::Incarnation, gtid::GtidSet, report::ThreadState, topology::Endpoint};
@@ -33,10 +36,26 @@ pub(super) fn options(server: &Endpoint, (user, password): (&str, &str)) -> Opts
         .stmt_cache_size(0)
 }
 
+/// Verified by the CAs in this file; without one, any certificate is accepted.
+pub(super) fn tls(ca: Option<&Path>) -> SslOpts {
+    match ca {
+        Some(ca) => SslOpts::default()
+            .with_disable_built_in_roots(true)
+            .with_root_certs(vec![ca.to_owned().into()]),
+        None => SslOpts::default()
+            .with_danger_accept_invalid_certs(true)
+            .with_danger_skip_domain_validation(true),
+    }
+}
+
 /// Asks another server. The connection ends with the life of that server.
-pub async fn ask(server: &Endpoint, password: &str) -> Result<(Word, Conn), String> {
+pub async fn ask(
+    server: &Endpoint,
+    password: &str,
+    ca: Option<&Path>,
+) -> Result<(Word, Conn), String> {
     let asking = async {
-        let mut conn = Conn::new(options(server, (CLONE_USER, password))).await?;
+        let mut conn = Conn::new(options(server, (CLONE_USER, password)).ssl_opts(tls(ca))).await?;
         let words = "SELECT @@global.server_uuid, @@global.gtid_executed";
         let answer: Option<(String, String)> = conn.query_first(words).await?;
         Ok::<_, mysql_async::Error>((answer.unwrap_or_default(), conn))
@@ -52,10 +71,14 @@ pub async fn ask(server: &Endpoint, password: &str) -> Result<(Word, Conn), Stri
 
 /// Tables of another server that a copy of it would leave empty, as `schema.table (ENGINE)`. Asked with the routers' account, which may see
 /// them.
-pub async fn not_copied(server: &Endpoint, password: &str) -> Result<Vec<String>, String> {
+pub async fn not_copied(
+    server: &Endpoint,
+    password: &str,
+    ca: Option<&Path>,
+) -> Result<Vec<String>, String> {
     let place = format!("{}:{}", server.host, server.port);
     let asking = async {
-        let mut conn = Conn::new(options(server, (APP_USER, password))).await?;
+        let mut conn = Conn::new(options(server, (APP_USER, password)).ssl_opts(tls(ca))).await?;
         conn.query_map(uncopied::query(), |(table, _): (String, bool)| table)
             .await
     };
@@ -93,7 +116,13 @@ impl Connection {
 
 impl Source {
     /// Adds to the channel what its source had. Waits for nothing: what is not known yet is known at a later look.
-    pub fn look(&mut self, channel: &mut Channel, life: Incarnation, password: &Secret) {
+    pub fn look(
+        &mut self,
+        channel: &mut Channel,
+        life: Incarnation,
+        password: &Secret,
+        ca: Option<&Path>,
+    ) {
         let connection = Connection::of(channel, life);
         if connection != self.connection {
             *self = Self {
@@ -118,8 +147,9 @@ impl Source {
         if self.executed.is_none() && self.asking.is_empty() && !waits {
             self.asked = Some(Instant::now());
             let (source, password) = (connection.source.clone(), password.clone());
+            let ca = ca.map(Path::to_owned);
             self.asking.spawn(async move {
-                let (word, _) = ask(&source, password.expose()).await?;
+                let (word, _) = ask(&source, password.expose(), ca.as_deref()).await?;
                 Ok(word)
             });
         }
@@ -149,13 +179,16 @@ mod tests {
             &tablet.passwords.app,
             "CREATE TABLE d.old (i INT) ENGINE = MyISAM",
         );
-        assert!(not_copied(&server, app).await.unwrap().is_empty());
+        assert!(not_copied(&server, app, None).await.unwrap().is_empty());
         admin
             .carry_out(&["SET SESSION sql_log_bin = OFF", old])
             .await;
-        assert_eq!(not_copied(&server, app).await.unwrap(), ["d.old (MyISAM)"]);
+        assert_eq!(
+            not_copied(&server, app, None).await.unwrap(),
+            ["d.old (MyISAM)"]
+        );
         admin.carry_out(&["SET SESSION sql_log_bin = ON"]).await;
-        let ((uuid, executed), _) = ask(&server, password.expose()).await.unwrap();
+        let ((uuid, executed), _) = ask(&server, password.expose(), None).await.unwrap();
         assert_eq!(executed.of_server(&uuid).count(), 1);
         let mut channel = Channel {
             source: server,
@@ -173,16 +206,16 @@ mod tests {
         let mut source = Source::default();
         let (first, next) = (Incarnation(1), Incarnation(2));
         let known = eventually("the word of the source", async || {
-            source.look(&mut channel, first, &password);
+            source.look(&mut channel, first, &password, None);
             channel.source_executed.take()
         })
         .await
         .unwrap();
         assert_eq!(known, executed);
         admin.carry_out(&["CREATE DATABASE e"]).await;
-        source.look(&mut channel, first, &password);
+        source.look(&mut channel, first, &password, None);
         assert_eq!(channel.source_executed.take(), Some(executed));
-        source.look(&mut channel, next, &password);
+        source.look(&mut channel, next, &password, None);
         assert_eq!(channel.source_executed, None, "of another connection");
     }
 }

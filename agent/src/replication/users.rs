@@ -2,7 +2,11 @@
 //! including the agents' internal accounts. The statements are not written to the binary log, because an account
 //! statement that waited for an acknowledgement would block the acker's login.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use vt_proto::user::{STREAM_USER, stream_password};
@@ -11,10 +15,11 @@ use super::{
     accounts::{AccountsError, be_alone},
     fence, quoted,
 };
+use crate::config::PasswordFile;
 use crate::mysqld::{
     ADMIN_USER, APP_USER, CLONE_USER,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
-    app_account, app_commit_grants, clone_account, stream_account,
+    app_account, app_commit_grants, clone_account, passwords, stream_account,
     users::{Account, Held},
 };
 
@@ -38,9 +43,8 @@ const EVERYWHERE: &str = "SELECT grantee, privilege_type FROM information_schema
 /// The passwords that accounts are made with.
 pub struct Secrets<'a> {
     pub socket: &'a Path,
-    /// Of the routers' own account; those of users follow from it.
-    pub app: &'a str,
-    pub replication: &'a str,
+    /// The passwords of users follow from that of the routers' own account.
+    pub file: &'a PasswordFile,
 }
 
 /// What is left to do.
@@ -79,11 +83,13 @@ pub async fn settle(
             account.respell(&mut found.held);
         }
     }
+    let stale = passwords::due(&mut conn, secrets.file).await?;
     let is_due = |account: &&Account| match found.get(&account.name) {
         None => true,
         Some(found) => {
             let is_other = |before: &String| *before != found.password;
             found.is_locked
+                || stale.users.contains(&account.name)
                 || found.print != account.print()
                 || !account.is_as(&found.held)
                 || known.get(&account.name).is_some_and(is_other)
@@ -95,7 +101,8 @@ pub async fn settle(
         .iter()
         .filter(|(name, found)| !found.print.is_empty() && !found.is_locked && !is_wanted(name));
     let strangers: Vec<&String> = strangers.map(|(name, _)| name).collect();
-    let internal = internal(&mut conn, &found, secrets).await?;
+    let mut internal = internal(&mut conn, &found, secrets).await?;
+    internal.extend(stale.statements);
     if due.is_empty() && strangers.is_empty() && internal.is_empty() {
         remember(known, &found, wanted);
         return Ok(Left::Nothing);
@@ -109,7 +116,9 @@ pub async fn settle(
     let mut changing = Changing {
         found: &found,
         known,
-        secret: secrets.app,
+        secret: &secrets.file.app.used,
+        file: secrets.file,
+        stale: &stale.users,
     };
     let changed = changing.all(&mut conn, &internal, &due, &strangers).await;
     if is_closed {
@@ -179,27 +188,27 @@ async fn internal(
     secrets: &Secrets<'_>,
 ) -> Result<Vec<String>, AdminError> {
     let mut statements = Vec::new();
-    let of_streams = stream_password(secrets.app);
+    let (file, of_streams) = (secrets.file, secrets.file.app.map(stream_password));
     let accounts = [
-        (STREAM_USER, &*of_streams, stream_account(&of_streams)),
-        (APP_USER, secrets.app, app_account(secrets.app)),
+        (STREAM_USER, &of_streams, stream_account(&of_streams.used)),
+        (APP_USER, &file.app, app_account(&file.app.used)),
         (
             CLONE_USER,
-            secrets.replication,
-            clone_account(secrets.replication),
+            &file.replication,
+            clone_account(&file.replication.used),
         ),
     ];
     for (user, password, makes) in accounts {
-        let login = AdminConn::connect_as(secrets.socket, (user, password), LOGIN_LIMIT).await;
+        let login =
+            AdminConn::connect_as(secrets.socket, (user, &password.used), LOGIN_LIMIT).await;
         let code = login.err().and_then(|error| error.code());
         // For an account that is not there any error may come.
         if !found.contains_key(user) || code.is_some_and(|code| NOT_LET_IN.contains(&code)) {
             tracing::warn!(%user, "recreating an internal account that is missing or refuses its login");
             statements.extend(makes.unwrap_or_default());
-            statements.push(format!(
-                "ALTER USER '{user}'@'%' IDENTIFIED BY '{}' ACCOUNT UNLOCK",
-                quoted(password)
-            ));
+            let account = format!("'{user}'@'%'");
+            statements.extend(passwords::set(&account, password, &file.print()));
+            statements.push(format!("ALTER USER {account} ACCOUNT UNLOCK"));
         }
     }
     let query = format!(
@@ -244,6 +253,9 @@ struct Changing<'a> {
     found: &'a BTreeMap<String, Found>,
     known: &'a mut Prints,
     secret: &'a str,
+    file: &'a PasswordFile,
+    /// The users whose accounts lack the passwords that follow from `file`.
+    stale: &'a BTreeSet<String>,
 }
 
 impl Changing<'_> {
@@ -260,7 +272,7 @@ impl Changing<'_> {
             return Ok(Left::More);
         }
         for statement in internal {
-            conn.execute_secret("restoring an internal account", statement, QUERY_TIMEOUT)
+            conn.execute_secret("changing an internal account", statement, QUERY_TIMEOUT)
                 .await?;
         }
         // One account that mysqld refuses must not keep the other users out, nor dropped ones in.
@@ -307,9 +319,20 @@ impl Changing<'_> {
         for statement in account.grants(held) {
             conn.execute(&statement).await?;
         }
-        let seal = account.seal(self.secret);
-        conn.execute_secret("ALTER USER", &seal, QUERY_TIMEOUT)
-            .await?;
+        let mut last = vec![account.seal(self.secret)];
+        // The second password is that of the former rights, except during a change of passwords. A router that has not
+        // heard of new rights then waits until it has.
+        if self.file.is_changing() || self.stale.contains(&account.name) {
+            let name = format!("'{}'@'%'", quoted(&account.name));
+            let unknown = passwords::attribute(passwords::UNKNOWN);
+            let password = self.file.app.map(|secret| account.password(secret));
+            last.insert(0, format!("ALTER USER {name} {unknown}"));
+            last.extend(passwords::set(&name, &password, &self.file.print()));
+        }
+        for statement in last {
+            conn.execute_secret("ALTER USER", &statement, QUERY_TIMEOUT)
+                .await?;
+        }
         // The password has a new salt now. If this attempt fails later, the next must not take that for a change.
         self.known.remove(&account.name);
         Ok(())

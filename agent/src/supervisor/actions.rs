@@ -18,7 +18,8 @@ use crate::{
     mysqld::{
         APP_USER,
         admin_conn::{AdminConn, QUERY_TIMEOUT},
-        clone::{CloneError, STALLED_LIMIT, clone_beside, clone_from, verify},
+        clone::{CloneError, STALLED_LIMIT, clone_beside, clone_from, trust, verify},
+        init::Passwords,
         orphans,
         rewind::{Rewind, forget_identity, forget_start, rewind},
         version::Version,
@@ -58,6 +59,7 @@ fn said<E: std::fmt::Display>(error: E) -> String {
 
 /// Carries out one action.
 pub(super) async fn carry_out(host: &mut Host, action: &Action) -> Settled {
+    host.passwords = Passwords::from(&*host.credentials.file());
     match action {
         Action::CutTail { kept, epoch } => cut_tail(host, kept, *epoch).await,
         other => simply(host, other).await.map(|()| None),
@@ -143,8 +145,8 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
         }
         _ => {}
     }
-    let password = host.credentials.replication.clone();
-    let user = host.replication_user.clone();
+    let password = host.credentials.replication.expose().to_owned();
+    let (user, ca) = (host.replication_user.clone(), host.server_ca.clone());
     let conn = host.pool.main().await.map_err(said)?;
     let done = match action {
         Action::CutSessions => fence::cut_sessions(conn).await,
@@ -153,16 +155,19 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
         Action::OpenForAll => fence::open_for_all(conn).await,
         Action::StartIoThread => control::start_io_thread(conn).await,
         Action::ConfigureChannel { source } => {
-            control::configure(conn, source, &user, password.expose()).await
+            control::configure(conn, source, &user, &password, ca.as_deref()).await
         }
         Action::RepointChannel { source } => {
-            control::repoint(conn, source, &user, password.expose()).await
+            control::repoint(conn, source, &user, &password, ca.as_deref()).await
         }
         Action::SetReplicaSemiSync { enabled } => semisync::set_replica(conn, *enabled).await,
         Action::EnableSourceSemiSync { acks } => semisync::enable_source(conn, *acks).await,
         Action::DisableSourceSemiSync => semisync::disable_source(conn).await,
         other => return Err(format!("{} needs no connection", other.name())),
     };
+    if let Action::ConfigureChannel { .. } | Action::RepointChannel { .. } = action {
+        host.channel_login = done.is_ok().then(|| (host.incarnation(), password));
+    }
     done.map_err(said)
 }
 
@@ -235,13 +240,15 @@ async fn clone(
     may_lose: &GtidSet,
     followed: Option<&str>,
 ) -> Outcome {
+    let ca = host.server_ca.as_deref();
     let ((donor_uuid, donor_has), mut donors) =
-        source::ask(donor, host.credentials.replication.expose())
+        source::ask(donor, host.credentials.replication.expose(), ca)
             .await
             .map_err(|error| format!("the donor {error}"))?;
     let conn = host.pool.main().await.map_err(said)?;
     clones_from(conn, &mut donors).await?;
-    let left_empty = source::not_copied(donor, host.credentials.app.expose()).await;
+    trust(conn, ca).await.map_err(said)?;
+    let left_empty = source::not_copied(donor, host.credentials.app.expose(), ca).await;
     let left_empty = left_empty.unwrap_or_else(|reason| {
         // A donor may keep applications away, and a second copy is worth more than what such tables hold.
         tracing::info!(%reason, "cannot check the donor for tables that CLONE would leave empty");
@@ -304,6 +311,8 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> Outcome {
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
     let conn = AdminConn::connect(&socket, admin.expose()).await;
     let mut conn = conn.map_err(said)?;
+    // A server outside the cluster has no certificate of the cluster's CA.
+    trust(&mut conn, None).await.map_err(said)?;
     // CLONE refuses where nothing at all may be written.
     fence::open_for_agent(&mut conn).await.map_err(said)?;
     let cloned = clone_beside(conn, (&socket, admin.expose()), follow, &into).await;

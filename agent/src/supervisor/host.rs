@@ -47,6 +47,7 @@ use crate::{
         service::Service,
     },
     replication::{
+        control,
         old_server::Asking,
         source::Source,
         status::{self, Interest},
@@ -76,6 +77,10 @@ pub struct Host {
     pub(super) binaries: Binaries,
     pub(super) passwords: Passwords,
     pub(super) credentials: Credentials,
+    /// The CAs that verify other tablets. None: any certificate is accepted.
+    pub(super) server_ca: Option<PathBuf>,
+    /// The life of mysqld in which its channel is known to have `server_ca`, and this password.
+    pub(super) channel_login: Option<(u64, String)>,
     /// The account with which this tablet replicates.
     pub(super) replication_user: String,
     pub(super) owner: String,
@@ -186,11 +191,9 @@ impl Host {
         let mut host = Self {
             locks: Locks::start(layout.socket(), admin, mysqld.applier_wait_max),
             pool: AdminPool::new(layout.socket(), credentials.admin.clone()),
-            passwords: Passwords {
-                admin: credentials.admin.expose().to_owned(),
-                replication: credentials.replication.expose().to_owned(),
-                app: credentials.app.expose().to_owned(),
-            },
+            passwords: Passwords::from(&*credentials.file()),
+            server_ca: config.server_ca().map(Path::to_owned),
+            channel_login: None,
             events: Events::start(layout.socket(), credentials.clone(), users.clone()),
             credentials,
             replication_user: own_account(tablet, mysqld),
@@ -353,9 +356,12 @@ impl Host {
         let server = server.filter(|it| state.is_amnesiac(&self.boot_id, Some(&it.server_uuid)));
         let channel = server.and_then(|server| server.channel.as_mut());
         match channel.filter(|it| it.foreign.is_none()) {
-            Some(channel) => self
-                .source
-                .look(channel, life, &self.credentials.replication),
+            Some(channel) => self.source.look(
+                channel,
+                life,
+                &self.credentials.replication,
+                self.server_ca.as_deref(),
+            ),
             None => self.source = Source::default(),
         }
     }
@@ -432,7 +438,17 @@ impl Host {
     ) -> Result<vt_agent_core::Server, status::StatusError> {
         let conn = self.pool.main().await?;
         let known = &mut self.known;
-        let server = status::observe(conn, interest, &self.replication_user, known).await?;
+        let mut server = status::observe(conn, interest, &self.replication_user, known).await?;
+        let password = self.credentials.replication.expose();
+        let login = Some((self.status.incarnation, password.to_owned()));
+        let channel = server.channel.as_mut().filter(|it| it.foreign.is_none());
+        if let Some(channel) = channel.filter(|_| self.channel_login != login) {
+            match control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
+                true => self.channel_login = login,
+                // The core then has it configured again, without a loss of the relay log.
+                false => channel.own_account = false,
+            }
+        }
         door::keep(conn, &mut self.widened, known.connections).await?;
         Ok(server)
     }

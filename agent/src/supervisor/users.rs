@@ -93,6 +93,9 @@ impl Users {
                 self.settled = None;
             }
         }
+        if !credentials.are_accepted() {
+            self.settled = None;
+        }
         if let Some(Ok(Some(found))) = self.asking.try_join_next() {
             match &mut self.settled {
                 Some((_, known @ None)) => *known = Some(found),
@@ -143,15 +146,18 @@ impl Users {
         let own = AdminConn::connect(socket, credentials.admin.expose()).await;
         let own = own.map_err(|error| error.to_string())?;
         let (_, spare) = pool.both().await.map_err(|error| error.to_string())?;
+        let file = credentials.file();
         let secrets = Secrets {
             socket,
-            app: credentials.app.expose(),
-            replication: credentials.replication.expose(),
+            file: &file,
         };
         let wanted = self.wanted.as_deref().unwrap_or_default();
         let settled = settle(own, spare, wanted, &secrets, &mut self.passwords);
         let settled = settled.await;
         self.note(&settled);
+        if matches!(settled, Ok(Left::Nothing)) {
+            credentials.note_accepted(&file);
+        }
         settled.map_err(|error| error.to_string())
     }
 

@@ -15,7 +15,6 @@ use vt_proto::{
     task::{Job, JobKind, JobReport, Reign, TaskProblem, Tasks},
     topology::{Endpoint, replication_user},
 };
-use vt_router::net::server_tls::ServerTls;
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
 
 use super::options;
@@ -45,7 +44,7 @@ pub(super) struct Work {
 fn account(user: &str, password: &Secret) -> Account {
     Account {
         user: user.to_owned(),
-        password: password.expose().to_owned(),
+        password: password.clone(),
     }
 }
 
@@ -111,11 +110,8 @@ impl Work {
             .context("the replica set has no open primary")
     }
 
-    /// Encrypted as replication is.
     fn primary(&self, account: Account) -> anyhow::Result<Server> {
-        let tls = ServerTls::encrypt()?
-            .config()
-            .context("TLS cannot be configured")?;
+        let tls = self.config.peer_tls()?;
         Ok(Server {
             address: Address::Tcp(self.reign()?.mysql.clone(), tls),
             account,
@@ -300,7 +296,7 @@ impl Work {
             plan: self.plan(store, job).await?,
             mysqld: self.scratch().await?,
             data_dir: staged.dir(),
-            statements: after_restore(&self.config.credentials)?,
+            statements: after_restore(&self.config.credentials.file())?,
         };
         let facts = facts(Box::pin(vt_backup::restore(store, &restore, &self.progress)).await?);
         staged.seal(&self.tablet.alias.to_string(), &facts)?;

@@ -1,14 +1,12 @@
 //! `vt-agent workflow`: the child process that runs one workflow. It gets a normal priority, because writers wait for it
 //! during a switch.
 
-use anyhow::Context as _;
 use tokio::{net::UnixStream, sync::watch};
-use vt_client::Account;
+use vt_client::{Account, Secret};
 use vt_proto::{
-    user::{STREAM_USER, stream_password},
+    user::STREAM_USER,
     wire::{WorkflowInput, WorkflowReport},
 };
-use vt_router::net::server_tls::ServerTls;
 use vt_workflow::moves::{self, Peer};
 
 use crate::{
@@ -61,16 +59,13 @@ pub(super) async fn serve(config: Config, mut socket: UnixStream) -> anyhow::Res
 
 /// With the accounts that routers use, because the agent's own works only on its host.
 fn peer(config: &Config) -> anyhow::Result<Peer> {
-    let secret = config.credentials.app.expose();
-    let account = |user: &str, password| Account {
+    let account = |user: &str, password: &Secret| Account {
         user: user.to_owned(),
-        password,
+        password: password.clone(),
     };
     Ok(Peer {
-        tls: ServerTls::encrypt()?
-            .config()
-            .context("TLS cannot be configured")?,
-        reader: account(APP_USER, secret.to_owned()),
-        streamer: account(STREAM_USER, stream_password(secret)),
+        tls: config.peer_tls()?,
+        reader: account(APP_USER, &config.credentials.app),
+        streamer: account(STREAM_USER, &config.credentials.stream),
     })
 }

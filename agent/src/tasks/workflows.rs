@@ -45,7 +45,7 @@ pub fn own_server(config: &Config) -> Server {
         address: Address::Socket(Layout::new(&config.data_dir, None).socket()),
         account: Account {
             user: ADMIN_USER.to_owned(),
-            password: config.credentials.admin.expose().to_owned(),
+            password: config.credentials.admin.clone(),
         },
     }
 }

@@ -20,6 +20,7 @@ use crate::{
 };
 
 mod host;
+mod security;
 mod set;
 mod settings;
 mod stop;
@@ -154,6 +155,13 @@ pub fn findings(
         }
     }
     workflows(sight, &mut all);
+    // They concern the whole cluster, and a router without a tablet has no record.
+    let mut about = About {
+        subject: RecordKey::Coordinator(sight.status.id),
+        set: None,
+        all: &mut all,
+    };
+    security::look(hosts, &mut about);
     for member in &sight.status.members {
         let (id, address) = (member.id, &member.address);
         let mut about = About {

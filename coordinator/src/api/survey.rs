@@ -92,7 +92,7 @@ impl Survey {
         let late = BTreeSet::from_iter(&answers.silent);
         let mut hosts = board.hosts();
         // One late answer does not end a finding.
-        hosts.retain(|name, _| late.contains(name));
+        hosts.retain(|key, _| late.contains(&key.split(' ').next().unwrap_or(key).to_owned()));
         for told in &mut answers.answers {
             let inspection = told.answer.as_mut().and_then(|it| it.inspection.as_mut());
             let host = Host {
@@ -102,7 +102,13 @@ impl Survey {
             board
                 .targets()
                 .note(&told.router, host.facts.as_ref(), asked_ms);
-            hosts.insert(told.router.clone(), host);
+            // Routers without a tablet are named by their listening address, which many may share.
+            let url = host.facts.as_ref().filter(|_| told.router.contains(':'));
+            let key = match url {
+                Some(facts) => format!("{} {}", told.router, facts.http_url),
+                None => told.router.clone(),
+            };
+            hosts.insert(key, host);
         }
         drop(hosts);
         merged(answers).load

@@ -111,6 +111,14 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
         FindingId::SwitchUnverified,
         "tests/movement/scenarios/verification.py",
     ),
+    (
+        FindingId::WeakSetting,
+        "tests/scripts/hosts/security-checks.sh",
+    ),
+    (
+        FindingId::PasswordChange,
+        "tests/scripts/hosts/security-checks.sh",
+    ),
     (FindingId::VersionMixed, "tests/scripts/upgrade-mysql"),
     (
         FindingId::RowsDiffer,

@@ -27,7 +27,11 @@ const METRICS: [(&str, &[&str]); 5] = [
     ),
     (
         "vt_agent_",
-        &["agent/src/metrics.rs", "proto/tls/src/metrics.rs"],
+        &[
+            "agent/src/metrics.rs",
+            "agent/src/app/security.rs",
+            "proto/tls/src/metrics.rs",
+        ],
     ),
     (
         "vt_coordinator_",
@@ -40,9 +44,10 @@ const METRICS: [(&str, &[&str]); 5] = [
         ],
     ),
 ];
-const SETTINGS: [&str; 5] = [
+const SETTINGS: [&str; 6] = [
     "agent/src/config.rs",
     "agent/src/config/control.rs",
+    "agent/src/config/credentials.rs",
     "agent/src/config/limits.rs",
     "coordinator/src/config.rs",
     "coordinator/src/config/security.rs",

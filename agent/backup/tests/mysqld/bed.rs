@@ -84,7 +84,7 @@ impl Running {
             address: Address::Socket(process.socket()),
             account: Account {
                 user: "root".into(),
-                password: String::new(),
+                password: "".into(),
             },
         };
         Self {

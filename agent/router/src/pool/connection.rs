@@ -47,7 +47,7 @@ const OWN_PACKET_LENGTH_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub struct Credentials {
     pub user: String,
-    pub password: String,
+    pub password: vt_client::Secret,
 }
 
 impl std::fmt::Debug for Credentials {
@@ -208,7 +208,7 @@ async fn log_in(
     let own = options.login.as_ref();
     let own = own.map(|login| login.credentials(&access.credentials));
     let credentials = own.as_ref().unwrap_or(&access.credentials);
-    let login = PasswordLogin::new(credentials.password.as_bytes(), greeting.nonce);
+    let login = PasswordLogin::new(credentials.password.expose().as_bytes(), greeting.nonce);
     let mut response = response_to(&greeting, options, credentials, &login);
     let mut sequence = 1;
     if let Some(tls) = tls {
@@ -534,7 +534,7 @@ mod tests {
         let access = Access {
             credentials: Credentials {
                 user: "router".to_owned(),
-                password: "secret".to_owned(),
+                password: "secret".into(),
             },
             tls: ServerTls::Off,
         };

@@ -52,7 +52,7 @@ impl Login {
         let user = self.user.name.as_str();
         Credentials {
             user: user.to_owned(),
-            password: server_password(&shared.password, user, self.mark),
+            password: server_password(shared.password.expose(), user, self.mark).into(),
         }
     }
 

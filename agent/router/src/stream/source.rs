@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vt_client::{Account, Address, Connection, ConnectionError, Row};
+use vt_client::{Account, Address, ClientTls, Connection, ConnectionError, Row};
 use vt_proto::gtid::GtidSet;
 use vt_proto::topology::Endpoint;
 use vt_proto::user::{STREAM_USER, stream_password};
@@ -31,9 +31,9 @@ pub async fn connect(access: &Access, endpoint: &Endpoint) -> Result<Connection,
     let tls = tls.ok_or_else(|| Stop::Lost("TLS cannot be configured".to_owned()))?;
     let account = Account {
         user: STREAM_USER.to_owned(),
-        password: stream_password(&access.credentials.password),
+        password: stream_password(access.credentials.password.expose()).into(),
     };
-    let address = Address::Tcp(endpoint.clone(), tls);
+    let address = Address::Tcp(endpoint.clone(), ClientTls::Config(tls));
     match Connection::open(&address, &account).await {
         Err(ConnectionError::Refused {
             code: USER_LIMIT_REACHED,

@@ -217,7 +217,7 @@ async fn a_database_that_the_router_may_not_use() {
     let router = TestRouter::start(&server, |config| {
         config.backend = Credentials {
             user: "narrow".to_owned(),
-            password: "router-password".to_owned(),
+            password: "router-password".into(),
         };
     });
     let refused = |result: Result<(), mysql_async::Error>| {

@@ -265,7 +265,7 @@ impl TestRouter {
         let topology = Topology::new(first);
         let credentials = Credentials {
             user: "router".to_owned(),
-            password: "router-password".to_owned(),
+            password: "router-password".into(),
         };
         let users = vec![hash_password("app", b"secret")];
         let mut config = Config::new("127.0.0.1:0".parse().unwrap(), users, credentials);

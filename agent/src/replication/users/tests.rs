@@ -16,6 +16,8 @@ use crate::mysqld::{
     users::accounts,
 };
 
+mod changes;
+
 fn wanted(users: &[(&str, &[(&str, &str)])]) -> Vec<Account> {
     wanted_with(users, None)
 }
@@ -65,8 +67,7 @@ async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints)
     let socket = tablet.layout().socket();
     let secrets = Secrets {
         socket: &socket,
-        app: &tablet.passwords.app,
-        replication: &tablet.passwords.replication,
+        file: &tablet.password_file(),
     };
     let mut spare = tablet.admin().await;
     let mut turns = 0;
@@ -261,6 +262,7 @@ async fn accounts_restore_themselves_and_leave_no_trace() {
     let rights = "SELECT CAST(COUNT(*) AS CHAR) FROM information_schema.schema_privileges \
          WHERE grantee = '\\'app\\'@\\'%\\'' AND privilege_type = 'INSERT'";
     assert_eq!(value(&mut admin, rights).await, "1");
+    changes::passwords_change_in_steps(&tablet).await;
     assert_eq!(value(&mut admin, executed).await, before);
     let closed = "SELECT CAST(@@GLOBAL.super_read_only AS CHAR)";
     assert_eq!(value(&mut admin, closed).await, "1");
@@ -279,8 +281,7 @@ async fn an_attempt_that_fails_later_does_not_repair_an_account_again() {
     let socket = tablet.layout().socket();
     let secrets = Secrets {
         socket: &socket,
-        app: &tablet.passwords.app,
-        replication: &tablet.passwords.replication,
+        file: &tablet.password_file(),
     };
     let mut spare = tablet.admin().await;
     let password = "SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'app'";
@@ -368,8 +369,7 @@ async fn an_account_that_cannot_be_changed_keeps_no_other_from_it() {
     let socket = tablet.layout().socket();
     let secrets = Secrets {
         socket: &socket,
-        app: &tablet.passwords.app,
-        replication: &tablet.passwords.replication,
+        file: &tablet.password_file(),
     };
     eventually("a login of the second", async || {
         let own = tablet.admin().await;

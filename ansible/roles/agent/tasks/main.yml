@@ -10,6 +10,22 @@
   changed_when: false
   check_mode: false
 
+# Other passwords would lock the host out: its mysqld and the other hosts must take them over in steps.
+- name: Keep the passwords that the host has
+  vars:
+    password_step: forget
+  when:
+    - "'/etc/vitrail/credentials.toml' in vitrail_survey.stdout_lines | map('split') | map('last')"
+    - lookup('ansible.builtin.template', playbook_dir ~ '/roles/agent/templates/credentials.toml.j2') | hash('sha256') not in vitrail_survey.stdout
+  block:
+    - name: Read the host's passwords
+      ansible.builtin.import_tasks: read_passwords.yml
+
+    - name: Warn that a change of passwords is unfinished
+      when: vitrail_present_passwords | flatten | select | difference(vitrail_passwords.items() | flatten | map('string')) | length > 0
+      ansible.builtin.debug:
+        msg: "WARNING: this host keeps internal passwords that are not the inventory's. Run change-passwords.yml."
+
 - name: Write the secrets
   no_log: true
   ansible.builtin.import_role:
@@ -17,6 +33,7 @@
     tasks_from: files
   vars:
     what: the cluster's credentials and the routers' users
+    password_step: keep
     files:
       /etc/vitrail/credentials.toml:
         content: "{{ lookup('ansible.builtin.template', playbook_dir ~ '/roles/agent/templates/credentials.toml.j2') }}"
@@ -46,6 +63,12 @@
         content: |
           # Written by Ansible; changes made here are lost. Read by mysqld after the agent's own settings.
           [mysqld]
+          {% if vitrail_shows_certificate %}
+          # The agent's certificate, for vitrail_server_tls.
+          ssl_cert = /etc/vitrail/tls/agent/certificate.pem
+          ssl_key = /etc/vitrail/tls/agent/key.pem
+          ssl_ca = /etc/vitrail/tls/agent/ca.pem
+          {% endif %}
           {{ vitrail_my_cnf }}
         group: vitrail
         mode: "0640"
@@ -57,6 +80,14 @@
   vars:
     certificate_role: agent
     certificate_name: "{{ vitrail_alias | default(inventory_hostname) }}"
+
+- name: Say that verification must wait
+  when: vitrail_server_tls == 'verify' and not vitrail_verifies
+  run_once: true
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: vitrail_server_tls=verify is not in effect yet, because not every mysqld is known to show its agent's certificate.
+      Run restart-mysqld.yml, and then site.yml without --limit.
 
 - name: Write agent.toml
   ansible.builtin.import_role:

@@ -1,4 +1,4 @@
-# Sets vitrail_restart_agent.
+# Sets vitrail_restart_agent. A new credentials file or certificate needs no restart.
 - name: Compare the agent with its files
   ansible.builtin.import_role:
     name: common
@@ -7,5 +7,5 @@
     unit: vt-agent
     fact: vitrail_restart_agent
     files: >-
-      {{ ['/etc/vitrail/agent.toml', '/etc/vitrail/credentials.toml', '/etc/vitrail/users.toml']
+      {{ ['/etc/vitrail/agent.toml', '/etc/vitrail/users.toml']
          + (['/etc/vitrail/my.cnf'] if vitrail_is_tablet else []) }}

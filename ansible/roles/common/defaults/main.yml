@@ -22,6 +22,11 @@ vitrail_users:
 # The certificates of all programs, kept on the controller; made at the first run. See docs/operations/certificates.md.
 vitrail_pki: "{{ inventory_dir }}/pki"
 vitrail_certificate_days: 365
+# verify or encrypt: whether hosts check the certificates of each other's mysqld. With auto, a new cluster does, and an
+# existing one stays as it is.
+vitrail_server_tls: auto
+# true or false: whether routers refuse clients without TLS. auto is as above.
+vitrail_tls_required: auto
 
 vitrail_coordinator_port: 15100
 vitrail_coordinator_http_port: 15101

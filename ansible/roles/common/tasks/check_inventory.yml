@@ -56,6 +56,10 @@
         - vitrail_log_format must be text or json, not '{{ vitrail_log_format }}'.
       - - "{{ vitrail_router_settings is not mapping }}"
         - vitrail_router_settings must be a mapping; put it into group_vars/agents.yml.
+      - - "{{ vitrail_server_tls not in ['auto', 'verify', 'encrypt'] }}"
+        - vitrail_server_tls must be verify, encrypt or auto, not '{{ vitrail_server_tls }}'.
+      - - "{{ vitrail_tls_required | string | lower not in ['auto', 'true', 'false'] }}"
+        - vitrail_tls_required must be true, false or auto, not '{{ vitrail_tls_required }}'.
       - - "{{ vitrail_certificate_days | int < 1 }}"
         - vitrail_certificate_days must be a positive number, not '{{ vitrail_certificate_days }}'.
       - - "{{ vitrail_backup_store != '' and vitrail_backup_store is not match('/|file://|s3://') }}"

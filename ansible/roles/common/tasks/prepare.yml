@@ -24,10 +24,29 @@
         [ ! -e "$path" ] || echo "$path"
       done
       grep -s '^prefix = ' /etc/vitrail/agent.toml
+      sed -n 's/.* # \(vitrail_[a-z_]*\)$/has \1/p' /etc/vitrail/agent.toml 2>/dev/null
+      ! grep -qs 'for vitrail_server_tls' /etc/vitrail/my.cnf || echo "has the certificate in my.cnf"
+      if grep -qs '^.tablet.$' /etc/vitrail/agent.toml; then
+        grep -qs '^ssl.cert' /etc/vitrail/my.cnf && [ /var/lib/vitrail/agent/mysqld.pid -nt /etc/vitrail/my.cnf ] || echo "mysqld may lack the certificate"
+      fi
       stat --format='coordinator runs as %U' "/proc/$(systemctl show --property=MainPID --value vt-coordinator)/" 2>/dev/null || true
   register: vitrail_paths
   changed_when: false
   check_mode: false
+
+# A run with --limit sees only some hosts. It takes a cluster for new only if no other agent has got a certificate.
+- name: Note what the cluster has
+  run_once: true
+  vars:
+    found: "{{ ansible_play_hosts | map('extract', hostvars, ['vitrail_paths', 'stdout_lines']) | flatten | unique | list }}"
+    sees_all: "{{ groups['agents'] is subset(ansible_play_hosts) }}"
+    names: "{{ groups['agents'] | difference(ansible_play_hosts) + vitrail_aliases }}"
+    issued: "{{ names | map('regex_replace', '^', vitrail_pki ~ '/issued/agent-') | select('exists') | list }}"
+    is_new: "{{ '/etc/vitrail/agent.toml' not in found and (sees_all or issued | length == 0) }}"
+  ansible.builtin.set_fact:
+    vitrail_found: "{{ found }}"
+    vitrail_is_new: "{{ is_new }}"
+    vitrail_may_verify: "{{ is_new or sees_all and 'mysqld may lack the certificate' not in found }}"
 
 # A coordinator keeps the account and directory of its data. In a directory as backup store, it and the agents change each
 # other's files, so they need one account. A coordinator that runs keeps its account until its turn to restart.

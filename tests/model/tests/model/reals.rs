@@ -178,10 +178,10 @@ impl Real {
         let (conn, spare) = self.admin.as_mut().expect("it runs");
         let done = match action {
             Action::ConfigureChannel { .. } => {
-                control::configure(conn, &source, &user, &password).await
+                control::configure(conn, &source, &user, &password, None).await
             }
             Action::RepointChannel { .. } => {
-                control::repoint(conn, &source, &user, &password).await
+                control::repoint(conn, &source, &user, &password, None).await
             }
             Action::ResetReplication => control::reset(conn, spare).await,
             Action::StopIoThread => control::stop_io_thread(conn, spare).await,
@@ -213,7 +213,7 @@ impl Real {
         let opened = fence::open_for_agent(conn).await;
         opened.expect("a server that the agent may write to");
         let password = passwords().replication;
-        let donors = match source::ask(donor, &password).await {
+        let donors = match source::ask(donor, &password, None).await {
             Ok((_, donors)) => donors,
             Err(error) => {
                 println!("no copy: {error}");

@@ -1,0 +1,252 @@
+//! The credentials file: the passwords of the internal accounts. It is read again while the agent runs.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use arc_swap::ArcSwap;
+use vt_client::Secret;
+use vt_proto::user::{server_password, stream_password};
+
+use super::{check_secret_permissions, read_table, section::Section};
+
+/// CHANGE REPLICATION SOURCE TO takes no longer one.
+const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
+/// Stands for a password that a router without a tablet does not get. Earlier releases refuse a file without it.
+const UNUSED: &str = "unused";
+
+/// One section of the file.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Password {
+    /// What this host logs in with.
+    pub used: String,
+    /// What its mysqld accepts as well, during a change.
+    pub second: Option<String>,
+}
+
+impl Password {
+    /// The passwords that follow from these.
+    #[must_use]
+    pub fn map(&self, derive: impl Fn(&str) -> String) -> Self {
+        Self {
+            used: derive(&self.used),
+            second: self.second.as_deref().map(derive),
+        }
+    }
+}
+
+/// What the file says. Without a tablet, `admin` and `replication` are empty.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct PasswordFile {
+    pub admin: Password,
+    pub replication: Password,
+    pub app: Password,
+    /// It has passwords that this host does not need.
+    pub has_surplus: bool,
+}
+
+impl PasswordFile {
+    /// Reads and checks the file, and names every mistake.
+    pub fn load(path: &Path, has_tablet: bool) -> Result<Self, Vec<String>> {
+        check_secret_permissions(path)
+            .map_err(|error| vec![format!("credentials_file {error}")])?;
+        let mut root = Section::new(path, "", read_table(path).map_err(|error| vec![error])?);
+        let (mut errors, mut has_surplus) = (Vec::new(), false);
+        let [admin, replication, app] = ["admin", "replication", "app"].map(|name| {
+            let is_needed = has_tablet || name == "app";
+            let Some(mut section) = root.section(name) else {
+                if is_needed {
+                    root.mistake(&format!("[{name}] is missing"));
+                }
+                return Password::default();
+            };
+            let check = |text| checked(name, text, is_needed);
+            let used = section.required("password", check).unwrap_or_default();
+            let second = section.optional_as("second_password", check);
+            section.finish(&mut errors);
+            if !is_needed {
+                has_surplus |= used != UNUSED || second.is_some();
+                return Password::default();
+            }
+            let second = second.filter(|it| *it != used);
+            Password { used, second }
+        });
+        root.finish(&mut errors);
+        match errors.is_empty() {
+            true => Ok(Self {
+                admin,
+                replication,
+                app,
+                has_surplus,
+            }),
+            false => Err(errors),
+        }
+    }
+
+    fn all(&self) -> [&Password; 3] {
+        [&self.admin, &self.replication, &self.app]
+    }
+
+    /// Whether an account has two passwords.
+    pub fn is_changing(&self) -> bool {
+        self.all().iter().any(|it| it.second.is_some())
+    }
+
+    /// Identifies the passwords that mysqld is to accept, whichever of them are in use.
+    pub fn print(&self) -> String {
+        let both = self.all().map(|it| {
+            let mut both = [it.used.as_str(), it.second.as_deref().unwrap_or_default()];
+            both.sort_unstable();
+            both.join("\0")
+        });
+        let hash = server_password(&both.join("\0"), "print", 0);
+        hash.chars().rev().take(16).collect()
+    }
+
+    /// Tells hosts apart that use different passwords. It is too short to confirm a guess of one.
+    pub fn app_print(&self) -> String {
+        let hash = server_password(&self.app.used, "print", 0);
+        hash.chars().rev().take(3).collect()
+    }
+}
+
+fn checked(name: &str, text: String, is_needed: bool) -> Result<String, String> {
+    if text.is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    if is_needed && text == UNUSED {
+        return Err(format!(
+            "'{UNUSED}' stands for a password that a router without a tablet lacks: write the cluster's password"
+        ));
+    }
+    if name == "replication" && text.len() > REPLICATION_PASSWORD_LENGTH_MAX {
+        return Err(format!(
+            "it has {} characters, and MySQL limits replication passwords to {REPLICATION_PASSWORD_LENGTH_MAX}",
+            text.len()
+        ));
+    }
+    Ok(text)
+}
+
+/// The passwords with which this host logs in now. All clones follow the file.
+#[derive(Clone)]
+pub struct Credentials {
+    /// vt_admin@localhost: the agent's administrative connection over the unix socket.
+    pub admin: Secret,
+    /// The other tablets' accounts, which replicate, and vt_clone.
+    pub replication: Secret,
+    /// vt_app: the router's backend connections.
+    pub app: Secret,
+    /// vt_stream; it follows from `app`.
+    pub stream: Secret,
+    pub path: PathBuf,
+    file: Arc<ArcSwap<PasswordFile>>,
+    /// The print of the passwords that mysqld was last seen to accept.
+    accepted: Arc<ArcSwap<String>>,
+}
+
+impl Credentials {
+    /// Begins with `file`, which was read from `path`.
+    pub fn new(path: PathBuf, file: PasswordFile) -> Self {
+        Self {
+            admin: Secret::new(&file.admin.used),
+            replication: Secret::new(&file.replication.used),
+            app: Secret::new(&file.app.used),
+            stream: Secret::new(stream_password(&file.app.used)),
+            path,
+            file: Arc::new(ArcSwap::from_pointee(file)),
+            accepted: Arc::default(),
+        }
+    }
+
+    /// The file as it was last read.
+    pub fn file(&self) -> Arc<PasswordFile> {
+        self.file.load_full()
+    }
+
+    /// Takes over a changed file. `admin` is left to the caller, who can ask mysqld which password it accepts.
+    pub fn take(&self, file: PasswordFile) {
+        self.replication.replace(&file.replication.used);
+        self.app.replace(&file.app.used);
+        self.stream.replace(&stream_password(&file.app.used));
+        self.file.store(Arc::new(file));
+    }
+
+    /// Notes that all accounts of mysqld have the passwords of `file`.
+    pub fn note_accepted(&self, file: &PasswordFile) {
+        self.accepted.store(Arc::new(file.print()));
+    }
+
+    /// Whether they have those of the file as it was last read.
+    pub fn are_accepted(&self) -> bool {
+        **self.accepted.load() == self.file().print()
+    }
+}
+
+impl PartialEq for Credentials {
+    fn eq(&self, other: &Self) -> bool {
+        self.file() == other.file()
+    }
+}
+
+impl Eq for Credentials {}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials({})", self.path.display())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    use super::*;
+
+    const TABLET: &str = "admin.password = 'a'\nreplication.password = 'r'\n";
+
+    fn load(text: &str, has_tablet: bool) -> Result<PasswordFile, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+        fs::write(&file, text).unwrap();
+        PasswordFile::load(file.path(), has_tablet).map_err(|errors| errors.join("\n"))
+    }
+
+    #[test]
+    fn a_router_without_a_tablet_needs_and_keeps_only_the_app_password() {
+        let placeholders = "admin.password = 'unused'\nreplication.password = 'unused'\n";
+        for (others, has_surplus) in [("", false), (placeholders, false), (TABLET, true)] {
+            let text = format!("{others}app.password = 'p'");
+            let file = load(&text, false).unwrap();
+            assert_eq!(file.has_surplus, has_surplus, "{others}");
+            assert!(file.admin.used.is_empty() && file.replication.used.is_empty());
+            assert_eq!(load(&text, true).is_ok(), has_surplus, "{others}");
+        }
+        let error = load(TABLET, false).err().unwrap();
+        assert!(error.contains("[app] is missing"), "{error}");
+    }
+
+    #[test]
+    fn the_print_names_the_accepted_passwords_whichever_is_used() {
+        let with = |app: &str| load(&format!("{TABLET}[app]\n{app}"), true).unwrap();
+        let old = with("password = 'old'");
+        let first = with("password = 'old'\nsecond_password = 'new'");
+        let second = with("password = 'new'\nsecond_password = 'old'");
+        assert_eq!(first.print(), second.print());
+        assert_ne!(old.print(), first.print());
+        assert_ne!(old.print(), with("password = 'new'").print());
+        assert!(first.is_changing() && !old.is_changing());
+        assert!(with("password = 'old'\nsecond_password = 'old'") == old);
+    }
+
+    #[test]
+    fn a_second_password_is_checked_like_the_first() {
+        let long = "x".repeat(33);
+        let text = format!("{TABLET}replication.second_password = '{long}'\napp.password = 'p'");
+        let error = load(&text, true).err().unwrap();
+        assert!(error.contains("second_password: it has 33"), "{error}");
+        assert!(!error.contains(&long));
+    }
+}
