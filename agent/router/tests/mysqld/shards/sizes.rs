@@ -31,6 +31,9 @@ pub async fn limits_are_named(bed: &mut Bed) {
         format!("SELECT COUNT(*) FROM {open}product{close}")
     };
     bed.same(&[&chain(20, "@ a"), &nested(20)]).await;
+    // Deeper than a server allows, so it is only planned.
+    let deepest = format!("VEXPLAIN PLAN {}", chain(98, "@ a"));
+    bed.spread.query_drop(deepest).await.unwrap();
     let unions = format!("TABLE product{}", " UNION TABLE product".repeat(2_000));
     let assignments = format!("SET @a = 1{}", ",@a=1".repeat(100_000));
     for (sql, words) in [
@@ -42,6 +45,10 @@ pub async fn limits_are_named(bed: &mut Bed) {
             "at most 100 levels",
         ),
         (assignments, "100,000 assignments"),
+        (
+            format!("SELECT 1{} FROM product", ", SUM(id)".repeat(4_097)),
+            "4096 aggregates",
+        ),
     ] {
         refused(&mut bed.spread, &sql, 1235, words).await;
     }
