@@ -251,6 +251,8 @@ pub struct Report {
     pub committing: Option<GtidSet>,
     /// Its agent makes an account in mysqld for each user that the coordinators keep. Some may be missing yet.
     pub knows_users: bool,
+    /// Its agent creates an account for each keyspace, and grants rights on tables.
+    pub has_keyspace_accounts: bool,
     pub atomic_commits: crate::wire::AtomicCommits,
     /// Tables of other engines than InnoDB, whose rows copies lack, as `schema.table (ENGINE)`; the first few.
     pub not_copied: Vec<String>,

@@ -131,6 +131,8 @@ pub struct ReplicaSetRoute {
     pub candidate: Option<TabletAlias>,
     /// Its servers know the users that the coordinators keep: routers log in there as who asks.
     pub knows_users: bool,
+    /// Its servers have the accounts of [`User::of_keyspace`].
+    pub has_keyspace_accounts: bool,
     /// The epoch in which its data last went back in time, by a restore or an accepted loss; zero if they never did.
     pub lineage: u64,
     pub atomic_commits: crate::wire::AtomicCommits,

@@ -1,4 +1,4 @@
-//! Application users and their rights in each keyspace. Passwords are never stored, and hashes are never printed.
+//! Application users and their rights in keyspaces and on tables. Passwords are never stored, and hashes are never printed.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -13,6 +13,10 @@ use crate::{
 const INTERNAL_USERS: [&str; 5] = ["vt_admin", "vt_app", "vt_clone", "vt_restore", STREAM_USER];
 /// What the names of the replication accounts and of MySQL's own accounts begin with.
 const INTERNAL_PREFIXES: [&str; 2] = ["vtr_", "mysql."];
+/// What the name of a keyspace's account begins with. A part of the keyspace's name and 16 hexadecimal digits follow.
+const KEYSPACE_ACCOUNT_PREFIX: &str = "vtk_";
+/// MySQL's limit, in characters.
+const TABLE_NAME_LENGTH_MAX: usize = 64;
 
 /// What a server keeps of a password. Whoever has it and hears a login can log in himself: as secret as the password.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -173,6 +177,44 @@ pub enum Place {
     /// In every keyspace, also in those that come later.
     Everywhere,
     Keyspace(KeyspaceName),
+    /// A table or view, in every shard. These sort last.
+    Table(KeyspaceName, String),
+}
+
+impl Place {
+    /// `None` for [`Self::Everywhere`].
+    #[must_use]
+    pub fn keyspace(&self) -> Option<&KeyspaceName> {
+        match self {
+            Self::Everywhere => None,
+            Self::Keyspace(name) | Self::Table(name, _) => Some(name),
+        }
+    }
+
+    #[must_use]
+    pub fn is_table(&self) -> bool {
+        matches!(self, Self::Table(..))
+    }
+}
+
+/// Fails unless MySQL can grant on a table of this name. A GRANT that fails would keep its user from logging in.
+pub fn check_table_name(name: &str) -> Result<(), NameError> {
+    let reason = if name.is_empty() {
+        "it is empty"
+    } else if name.chars().count() > TABLE_NAME_LENGTH_MAX {
+        "it is longer than 64 characters"
+    } else if name.chars().any(|it| it.is_control() || it > '\u{FFFF}') {
+        "it has a character that MySQL does not allow in names"
+    } else if name.ends_with(' ') {
+        "it ends with a space"
+    } else {
+        return Ok(());
+    };
+    Err(NameError {
+        kind: "table",
+        given: name.to_owned(),
+        reason,
+    })
 }
 
 impl fmt::Display for Place {
@@ -180,6 +222,7 @@ impl fmt::Display for Place {
         match self {
             Self::Everywhere => f.pad("*"),
             Self::Keyspace(name) => name.fmt(f),
+            Self::Table(keyspace, table) => f.pad(&format!("{keyspace}.{table}")),
         }
     }
 }
@@ -188,9 +231,13 @@ impl FromStr for Place {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        match text {
-            "*" => Ok(Self::Everywhere),
-            name => Ok(Self::Keyspace(name.parse()?)),
+        match text.split_once('.').unwrap_or((text, "*")) {
+            ("*", "*") => Ok(Self::Everywhere),
+            (keyspace, "*") => Ok(Self::Keyspace(keyspace.parse()?)),
+            (keyspace, table) => {
+                check_table_name(table)?;
+                Ok(Self::Table(keyspace.parse()?, table.to_owned()))
+            }
         }
     }
 }
@@ -211,15 +258,58 @@ pub struct User {
 }
 
 impl User {
-    /// What it may do in a keyspace.
+    /// The account with which routers read a keyspace's tables and update its AUTO_INCREMENT counters. The keyspace's users
+    /// can replace those tables by views, which would run with that account's privileges. So it has none elsewhere.
+    #[must_use]
+    pub fn of_keyspace(keyspace: &KeyspaceName) -> Self {
+        let digest = Sha256::digest(keyspace.as_str());
+        let number = (digest.iter().take(8)).fold(0, |all, it| all << 8 | u64::from(*it));
+        let name = format!("{KEYSPACE_ACCOUNT_PREFIX}{keyspace:.11}_{number:016x}");
+        let read = Rights {
+            read: true,
+            ..Rights::NONE
+        };
+        Self {
+            name: name.parse().expect("at most 32 printable characters"),
+            password: PasswordHashes::HIDDEN,
+            grants: [(Place::Keyspace(keyspace.clone()), read)].into(),
+            connections_max: None,
+            statements_per_second_max: None,
+            certificate: None,
+        }
+    }
+
+    /// What it may do with every table of a keyspace.
     #[must_use]
     pub fn rights_in(&self, keyspace: &str) -> Rights {
         let is_here = |place: &Place| match place {
             Place::Everywhere => true,
             Place::Keyspace(name) => name.as_str() == keyspace,
+            Place::Table(..) => false,
         };
         let here = self.grants.iter().filter(|(place, _)| is_here(place));
         here.fold(Rights::NONE, |all, (_, rights)| all.with(*rights))
+    }
+
+    /// What it may do with at least one table of a keyspace.
+    #[must_use]
+    pub fn rights_within(&self, keyspace: &str) -> Rights {
+        let tables = self.table_grants(keyspace);
+        tables.fold(self.rights_in(keyspace), |all, it| all.with(it.1))
+    }
+
+    /// The tables of a keyspace on which it has rights of their own.
+    pub fn table_grants(&self, keyspace: &str) -> impl Iterator<Item = (&str, Rights)> {
+        let all = self.grants.iter();
+        all.filter_map(move |(place, rights)| match place {
+            Place::Table(name, table) if name.as_str() == keyspace => Some((&**table, *rights)),
+            _ => None,
+        })
+    }
+
+    #[must_use]
+    pub fn has_table_grants(&self) -> bool {
+        self.grants.keys().next_back().is_some_and(Place::is_table)
     }
 
     /// Whether it was granted `stream` anywhere.
@@ -239,7 +329,11 @@ impl User {
     #[must_use]
     pub fn has_account(&self) -> bool {
         let name = self.name.as_str().to_ascii_lowercase();
-        !INTERNAL_USERS.contains(&name.as_str())
+        let is_of_keyspace = (name.strip_prefix(KEYSPACE_ACCOUNT_PREFIX))
+            .and_then(|it| it.rsplit_once('_'))
+            .is_some_and(|(_, it)| it.len() == 16 && it.bytes().all(|it| it.is_ascii_hexdigit()));
+        !is_of_keyspace
+            && !INTERNAL_USERS.contains(&name.as_str())
             && !INTERNAL_PREFIXES.iter().any(|it| name.starts_with(it))
     }
 
@@ -248,8 +342,12 @@ impl User {
     pub fn mark(&self) -> u32 {
         let mut sum = crc32fast::Hasher::new();
         for (place, rights) in &self.grants {
-            if let Place::Keyspace(name) = place {
+            if let Some(name) = place.keyspace() {
                 sum.update(name.as_str().as_bytes());
+            }
+            if let Place::Table(_, table) = place {
+                sum.update(b".");
+                sum.update(table.as_bytes());
             }
             let bits = [rights.read, rights.write, rights.ddl, rights.admin];
             let bits = bits
@@ -386,6 +484,40 @@ mod tests {
         };
         assert_eq!(user.rights_in("shop").to_string(), "read,write");
         assert_eq!(user.rights_in("other").to_string(), "read");
+    }
+
+    #[test]
+    fn rights_on_a_table_are_not_rights_in_its_keyspace() {
+        let mut user = User::of_keyspace(&"shop".parse().unwrap());
+        let before = user.mark();
+        assert!(!user.has_table_grants());
+        for (place, rights) in [("shop.a.b", "write"), ("archive.t", "ddl")] {
+            let parsed: Place = place.parse().unwrap();
+            assert_eq!(parsed.to_string(), place);
+            user.grants.insert(parsed, rights.parse().unwrap());
+        }
+        assert!(user.has_table_grants() && user.mark() != before);
+        assert_eq!(user.rights_in("shop").to_string(), "read");
+        assert_eq!(user.rights_within("shop").to_string(), "read,write");
+        assert_eq!(user.rights_in("archive"), Rights::NONE);
+        assert_eq!("shop.*".parse::<Place>(), "shop".parse());
+        assert_eq!("*.*".parse(), Ok(Place::Everywhere));
+        for bad in ["shop.", "*.t", ".t", "shop.t ", "shop.a\nb"] {
+            assert!(bad.parse::<Place>().is_err(), "{bad}");
+        }
+    }
+
+    /// Agents and routers of different versions must find the same name.
+    #[test]
+    fn each_keyspace_has_an_account_that_no_user_can_take() {
+        let account = |name: &str| User::of_keyspace(&name.parse().unwrap());
+        assert_eq!(account("shop").name.as_str(), "vtk_shop_8d9001d32c6a703d");
+        let long = "a".repeat(63);
+        let (one, other) = (account(&format!("{long}1")), account(&format!("{long}2")));
+        assert_ne!(one.name, other.name);
+        assert!(!one.has_account());
+        let name = "vtk_jobs".parse().unwrap();
+        assert!(User { name, ..one }.has_account());
     }
 
     #[test]

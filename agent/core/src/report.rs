@@ -72,6 +72,7 @@ pub fn report(
         committing: server.and_then(|server| server.committing.clone()),
         // Also while accounts cannot be made: routers would else run everybody's statements with their own account, which may everything.
         knows_users: true,
+        has_keyspace_accounts: true,
         atomic_commits: match server.and_then(|server| server.version) {
             Some(version) if version < MYSQL_VERSION_MIN => AtomicCommits::Unsupported,
             // The task that checks the tables makes it `Ready`.

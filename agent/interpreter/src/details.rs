@@ -25,7 +25,9 @@ pub async fn read<S: Servers>(
     let shard = servers.any_shard(scope, keyspace)?;
     let mut details = Details::default();
     if is_view {
-        let rows = servers.query_as_router(&View::query(&shard, table)).await?;
+        let rows = servers
+            .query_as_keyspace(keyspace, &View::query(&shard, table))
+            .await?;
         let shown = rows
             .into_iter()
             .flatten()
@@ -46,7 +48,7 @@ pub async fn read<S: Servers>(
         details.has_triggers = !triggers.is_empty();
     } else {
         for part in others {
-            details.has_stray_rows |= match servers.query_as_router(&part).await {
+            details.has_stray_rows |= match servers.query_as_keyspace(keyspace, &part).await {
                 Ok(rows) => !rows.is_empty(),
                 // CREATE TABLE has not reached those shards yet.
                 Err(error) if S::error_code(&error) == Some(NO_SUCH_TABLE) => false,

@@ -66,8 +66,15 @@ pub trait Servers {
     /// Runs a query of `information_schema` on the server of a shard.
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Self::Error>;
 
-    /// Runs a query with the router's own account, outside the session's transaction.
+    /// Runs a query of `information_schema` with the router's own account, outside the session's transaction.
     async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Self::Error>;
+
+    /// The same for a query of a keyspace's tables, with an account that can read all of them and no others.
+    async fn query_as_keyspace(
+        &mut self,
+        keyspace: &str,
+        part: &Part,
+    ) -> Result<Vec<Row>, Self::Error>;
 
     /// Finds out which table a name means, if that depends on whether the servers ignore case. By default they do not.
     async fn resolve_table(

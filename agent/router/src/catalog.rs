@@ -23,6 +23,7 @@ use vt_planner::sharding::{
 use vt_proto::epoch::Revision;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ServingState};
+use vt_proto::user::User;
 use vt_sql::{LexOptions, syntax::Modes};
 use vt_vschema::CompiledKeyspace;
 
@@ -170,6 +171,7 @@ impl CatalogCache {
             is_strict: true,
             variables_set: None,
             temporary_tables: Vec::new(),
+            table_user: None,
         }
     }
 
@@ -508,6 +510,8 @@ pub struct StatementCatalog {
     pub is_strict: bool,
     pub variables_set: Option<usize>,
     pub temporary_tables: Vec<Rc<TemporaryTable>>,
+    /// Set if the session's user has rights on single tables.
+    pub table_user: Option<Arc<User>>,
 }
 
 impl Known {

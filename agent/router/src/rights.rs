@@ -3,9 +3,12 @@
 //!
 //! The statement is not parsed here, so it is unknown which of the named keyspaces is written and which is only read.
 //! The rights are therefore required in each of them, and in the session's keyspace, to which unqualified names refer.
+//! Only a statement that fails this check, of a user with rights on single tables, is parsed: see [`tables`].
 
-use vt_proto::user::{Rights, User};
-use vt_sql::{Flush, Kind, Scope, Show, Statement, Traits};
+pub mod tables;
+
+use vt_proto::user::{Place, Rights, User};
+use vt_sql::{Flush, Kind, LexOptions, Scope, Show, Statement, Traits, cursor::Cursor, ddl::Words};
 
 use super::error::RouterError;
 use super::state::{Database, SYSTEM_SCHEMAS};
@@ -60,7 +63,13 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
             // Behind WHERE may stand a query.
             let text = statement.span.of(sql);
             let asks = has_word(text, b"select") || has_word(text, b"table");
-            show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE })
+            let needs = show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE });
+            // MySQL lists the open tables of all schemas to every account.
+            if lists_all_open_tables(text) {
+                Needs::EVERYWHERE
+            } else {
+                needs
+            }
         }
         Kind::Select | Kind::Do => reads(statement, sql),
         Kind::Handler | Kind::Explain { .. } => Needs::READ,
@@ -110,6 +119,13 @@ fn reads(statement: &Statement, sql: &[u8]) -> Needs {
         true => Needs::READ,
         false => Needs::NONE,
     }
+}
+
+/// Whether a SHOW statement is SHOW OPEN TABLES without a schema.
+fn lists_all_open_tables(sql: &[u8]) -> bool {
+    let items = Vec::from_iter(Cursor::new(sql, 0, &LexOptions::default()).take(4));
+    let words = Words { sql, items: &items };
+    words.is(1, "OPEN") && !words.is_any(3, "FROM IN")
 }
 
 fn has_word(text: &[u8], word: &[u8]) -> bool {
@@ -199,7 +215,7 @@ fn check_place(user: &User, needed: Rights, place: &str) -> Result<(), RouterErr
         return Err(missing(user, "admin".to_owned(), "'*'"));
     }
     let held = user.rights_in(place);
-    if held == Rights::NONE {
+    if held == Rights::NONE && user.rights_within(place) == Rights::NONE {
         return Err(denied(user, place));
     }
     if held.allow(needed) {
@@ -213,7 +229,7 @@ fn check_place(user: &User, needed: Rights, place: &str) -> Result<(), RouterErr
 pub fn may_enter(user: &User, database: &str) -> bool {
     database.eq_ignore_ascii_case(INFORMATION_SCHEMA)
         || user.rights_everywhere().admin
-        || (!is_system(database) && user.rights_in(database) != Rights::NONE)
+        || (!is_system(database) && user.rights_within(database) != Rights::NONE)
 }
 
 fn is_system(name: &str) -> bool {
@@ -247,14 +263,15 @@ pub fn grants(user: &User) -> Vec<String> {
         lines.push(format!("GRANT USAGE ON *.* TO `{name}`@`%`"));
     }
     for (place, rights) in &user.grants {
-        let place = match place {
-            vt_proto::user::Place::Everywhere => "*".to_owned(),
-            vt_proto::user::Place::Keyspace(name) => format!("`{name}`"),
+        let (privileges, object) = match place {
+            Place::Everywhere => (privileges(*rights), "*.*".to_owned()),
+            Place::Keyspace(name) => (privileges(*rights), format!("`{name}`.*")),
+            Place::Table(keyspace, table) => (
+                tables::privileges(*rights),
+                format!("`{keyspace}`.{}", vt_sql::splice::quoted_name(table)),
+            ),
         };
-        lines.push(format!(
-            "GRANT {} ON {place}.* TO `{name}`@`%`",
-            privileges(*rights)
-        ));
+        lines.push(format!("GRANT {privileges} ON {object} TO `{name}`@`%`"));
     }
     lines
 }

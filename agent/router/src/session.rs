@@ -387,7 +387,7 @@ impl Session {
 
     async fn list_fields(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         let sequence = incoming.reply_sequence;
-        if let Err(error) = self.check_rights(Needs::READ, &[], b"") {
+        if let Err(error) = self.check_rights(Needs::READ, &[], b"SHOW COLUMNS FROM t") {
             return self.reply_error(&error, sequence).await;
         }
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Rows);

@@ -177,6 +177,8 @@ pub struct State {
     pub user: String,
     /// `None` until the client has logged in.
     pub account: Option<Account>,
+    /// Set for the router's own statements on a keyspace's tables: the account that they run with.
+    pub keyspace_account: Option<Arc<Known>>,
     pub database: Option<Database>,
     pub settings: Rc<Settings>,
     /// The client said itself which variables it wants to be told of.
@@ -237,6 +239,7 @@ impl State {
             collation: 0,
             user: String::new(),
             account: None,
+            keyspace_account: None,
             database: None,
             settings: Rc::new(Settings::new()),
             chooses_reports: false,

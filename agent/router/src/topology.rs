@@ -222,6 +222,7 @@ mod tests {
                 replicas: Vec::new(),
                 candidate: None,
                 knows_users: false,
+                has_keyspace_accounts: false,
                 atomic_commits: Default::default(),
                 lineage: 0,
             })],

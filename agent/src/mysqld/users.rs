@@ -1,8 +1,8 @@
 //! The MySQL accounts of the routers' users: the privileges of each, and the statements that grant them. It talks to no
 //! server.
 //!
-//! The privileges cover everything that routers allow, and are limited to the granted keyspaces and their sequence and
-//! lookup tables. Where MySQL requires more than routers do (changing rows by a condition also reads them), the account
+//! The privileges cover everything that routers allow, and are limited to the granted keyspaces and tables and their
+//! sequence and lookup tables. Where MySQL requires more than routers do (changing rows by a condition also reads them), the account
 //! gets what MySQL requires.
 
 mod tables;
@@ -14,11 +14,15 @@ use std::{
 
 use vt_proto::{
     atomic_commit::{DECISIONS, GATE, SCHEMA},
-    routing::RoutingSnapshot,
+    ids::ReplicaSetName,
+    routing::{KeyspaceRoute, RoutingSnapshot},
     user::{Place, Rights, User, server_password},
 };
 
-use self::tables::{UsedTables, used_tables};
+use vt_planner::sharding::COUNTER_TABLE;
+use vt_sql::ddl::NameCase;
+
+use self::tables::{Vschemas, schemas_of};
 use super::{INTERNAL_SCHEMAS, quoted};
 
 /// As MySQL's information schema spells them.
@@ -52,8 +56,25 @@ const DDL: &[&str] = &[
     "CREATE ROUTINE",
     "ALTER ROUTINE",
 ];
-/// Transaction managers ask for what they left prepared.
+/// Those of the privileges above that are granted on a single table. Triggers and views are for who has the whole keyspace.
+const ON_TABLES: &[&str] = &[
+    "SELECT",
+    "SHOW VIEW",
+    "INSERT",
+    "UPDATE",
+    "DELETE",
+    "CREATE",
+    "DROP",
+    "ALTER",
+    "INDEX",
+];
+/// MySQL lets every account end any prepared transaction whose XID it knows, and this privilege lists them all. Without
+/// it, nobody can guess the XID of another's atomic commit. Routers answer XA RECOVER for the other users.
 const XA: &str = "XA_RECOVER_ADMIN";
+/// Marks an account as the agents' before it has all its rights, so that they go on with it and do not take it over again.
+const UNFINISHED: &str = r#"ATTRIBUTE '{"vitrail": "unfinished"}'"#;
+/// It shows the statements and XIDs of all sessions.
+pub const MONITORING_SCHEMA: &str = "performance_schema";
 
 /// The account of one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +84,10 @@ pub struct Account {
     /// On every schema but the internal ones.
     everywhere: Privileges,
     schemas: BTreeMap<String, Privileges>,
-    /// Sequences and lookup tables in other keyspaces.
+    /// Granted tables, sequences and lookup tables that those rights do not cover.
     tables: OfTables,
+    /// Its SELECT on every schema leaves out [`MONITORING_SCHEMA`].
+    hides_monitoring: bool,
 }
 
 /// What an account has at a server.
@@ -73,6 +96,7 @@ pub struct Held {
     pub everywhere: Privileges,
     pub schemas: BTreeMap<String, Privileges>,
     pub tables: OfTables,
+    pub hides_monitoring: bool,
 }
 
 fn privileges(rights: Rights) -> Privileges {
@@ -96,88 +120,112 @@ pub fn accounts(snapshot: &RoutingSnapshot, own: &[Arc<User>]) -> Vec<Account> {
         .filter(|user| snapshot.user(user.name.as_str()).is_none());
     let known = snapshot.users.iter().chain(own);
     let known = known.filter(|user| user.has_account());
-    let used = used_tables(snapshot);
+    let vschemas = Vschemas::of(snapshot);
     known
-        .map(|user| Account::of(user, snapshot, &used))
+        .map(|user| Account::of(user, snapshot, &vschemas))
         .collect()
 }
 
+/// The accounts of [`User::of_keyspace`] for the keyspaces that a replica set has, or may get by a move.
+#[must_use]
+pub fn keyspace_accounts(snapshot: &RoutingSnapshot, set: &ReplicaSetName) -> Vec<Account> {
+    let keyspaces = snapshot.keyspaces.iter();
+    let here = keyspaces
+        .filter(|it| it.moving().is_some() || it.shards.iter().any(|it| it.replica_set == *set));
+    here.map(|it| Account::of_keyspace(it)).collect()
+}
+
 impl Account {
-    fn of(user: &User, snapshot: &RoutingSnapshot, used: &UsedTables<'_>) -> Self {
-        let mut everywhere = Privileges::new();
-        let mut schemas = BTreeMap::new();
-        for (place, rights) in &user.grants {
-            let Place::Keyspace(name) = place else {
-                everywhere.extend(privileges(*rights));
-                continue;
-            };
-            let keyspace = snapshot.keyspace(name.as_str());
-            let routed = keyspace
-                .iter()
-                .flat_map(|it| &it.shards)
-                .map(|it| &it.schema);
-            // The rights must be there before a workflow switches to these schemas.
-            let coming = keyspace
-                .iter()
-                .flat_map(|it| &it.workflows)
-                .flat_map(|it| &it.other_schemas);
-            let mut named: Vec<String> = routed.chain(coming).cloned().collect();
-            if named.is_empty() {
-                // It holds again for one of the same name.
-                named.push(name.to_string());
-            }
-            schemas.extend(named.into_iter().map(|name| (name, privileges(*rights))));
-        }
-        let mut tables = OfTables::new();
-        let mut grant = |table: &str, word: &str| {
-            tables.insert(
-                (SCHEMA.to_owned(), table.to_owned()),
-                [word.to_owned()].into(),
-            );
-        };
-        // Routers use them within the user's transaction, for atomic commits and consistent snapshots.
-        grant(GATE, "SELECT");
-        if user.grants.values().any(|it| it.write || it.admin) {
-            everywhere.insert(XA.to_owned());
-        }
-        // CREATE TABLE ... SELECT writes too.
-        if user
-            .grants
-            .values()
-            .any(|it| it.write || it.ddl || it.admin)
-        {
-            grant(DECISIONS, "INSERT");
-        }
-        let mut account = Self {
+    fn without_rights(user: &User) -> Self {
+        Self {
             name: user.name.to_string(),
             mark: user.mark(),
-            everywhere,
-            schemas,
-            tables,
-        };
-        account.add_tables(user, used);
+            everywhere: Privileges::new(),
+            schemas: BTreeMap::new(),
+            tables: OfTables::new(),
+            hides_monitoring: false,
+        }
+    }
+
+    /// It has no EXECUTE, so it runs no user's function.
+    fn of_keyspace(route: &KeyspaceRoute) -> Self {
+        let mut account = Self::without_rights(&User::of_keyspace(&route.name));
+        let read = Privileges::from_iter(READ.iter().map(|it| (*it).to_owned()));
+        let schemas = schemas_of(route).map(|it| (it.clone(), read.clone()));
+        account.schemas.extend(schemas);
+        // The counters are in the last shard, and a split may make any of its new shards the last.
+        let coming = schemas_of(route).skip(route.shards.len().saturating_sub(1));
+        for schema in coming {
+            let words = ["CREATE", "INSERT", "UPDATE", "DELETE"];
+            account.add_table(schema, COUNTER_TABLE, words);
+        }
         account
     }
 
-    /// Adds what the vschemas of its keyspaces need, as far as it has not got that for the whole schema.
-    fn add_tables(&mut self, user: &User, used: &UsedTables<'_>) {
+    fn of(user: &User, snapshot: &RoutingSnapshot, vschemas: &Vschemas<'_>) -> Self {
+        let mut account = Self::without_rights(user);
+        // Tables come last, so they get only what their schemas have not.
         for (place, rights) in &user.grants {
-            let Place::Keyspace(name) = place else {
+            let Some(keyspace) = place.keyspace() else {
+                account.everywhere.extend(privileges(*rights));
                 continue;
             };
-            for table in used.get(name.as_str()).into_iter().flatten() {
-                let of_schema = self.schemas.get(&table.schema);
-                for word in table.privileges(*rights) {
-                    if !self.everywhere.contains(*word)
-                        && of_schema.is_none_or(|it| !it.contains(*word))
-                    {
-                        let key = (table.schema.clone(), table.table.clone());
-                        self.tables
-                            .entry(key)
-                            .or_default()
-                            .insert((*word).to_owned());
-                    }
+            let route = snapshot.keyspace(keyspace.as_str());
+            let mut schemas = Vec::from_iter(route.into_iter().flat_map(schemas_of).cloned());
+            if schemas.is_empty() {
+                // It holds again for one of the same name.
+                schemas.push(keyspace.to_string());
+            }
+            for schema in schemas {
+                let granted = privileges(*rights);
+                if let Place::Table(_, table) = place {
+                    let words = ON_TABLES.iter().filter(|it| granted.contains(**it));
+                    account.add_table(&schema, table, words.copied());
+                } else {
+                    account.schemas.insert(schema, granted);
                 }
+            }
+        }
+        for (place, rights) in &user.grants {
+            for used in vschemas.used_by(place) {
+                let words = used.privileges(*rights).iter().copied();
+                account.add_table(&used.schema, &used.table, words);
+            }
+        }
+        let is_administrator = user.rights_everywhere().admin;
+        account.hides_monitoring = !is_administrator && account.everywhere.contains("SELECT");
+        let has = |right: fn(&Rights) -> bool| user.grants.values().any(right);
+        // Routers of release 0.3 send XA RECOVER with the user's own account.
+        let mut sets = snapshot.replica_sets.iter();
+        let has_old_routers = sets.any(|it| !it.has_keyspace_accounts);
+        if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
+            account.everywhere.insert(XA.to_owned());
+        }
+        // Routers use these two within the user's transaction, for atomic commits and consistent snapshots.
+        let mut grant = |table: &str, word: &str| {
+            let key = (SCHEMA.to_owned(), table.to_owned());
+            account.tables.insert(key, [word.to_owned()].into());
+        };
+        grant(GATE, "SELECT");
+        // CREATE TABLE ... SELECT writes too.
+        if has(|it| it.write || it.ddl || it.admin) {
+            grant(DECISIONS, "INSERT");
+        }
+        account
+    }
+
+    /// Adds privileges on a table, as far as the account has not got them for the whole schema.
+    fn add_table<'a>(
+        &mut self,
+        schema: &str,
+        table: &str,
+        words: impl IntoIterator<Item = &'a str>,
+    ) {
+        let of_schema = self.schemas.get(schema);
+        for word in words {
+            if !self.everywhere.contains(word) && of_schema.is_none_or(|it| !it.contains(word)) {
+                let key = (schema.to_owned(), table.to_owned());
+                self.tables.entry(key).or_default().insert(word.to_owned());
             }
         }
     }
@@ -203,6 +251,21 @@ impl Account {
         server_password(secret, &self.name, self.mark)
     }
 
+    /// With its tables as a server stores them that has all names in lower case.
+    #[must_use]
+    pub fn with_lower_case_tables(&self) -> Self {
+        let lower = |name: &str| NameCase::Insensitive.key(name);
+        let mut tables = OfTables::new();
+        for ((schema, table), words) in &self.tables {
+            let all = tables.entry((lower(schema), lower(table))).or_default();
+            all.extend(words.iter().cloned());
+        }
+        Self {
+            tables,
+            ..self.clone()
+        }
+    }
+
     /// Spells the schemas in `held` as this account does, for a server that stores them in lower case.
     pub fn respell(&self, held: &mut Held) {
         for schema in self.schemas.keys() {
@@ -218,6 +281,7 @@ impl Account {
         held.everywhere == self.everywhere
             && held.schemas == self.schemas
             && held.tables == self.tables
+            && held.hides_monitoring == self.hides_monitoring
     }
 
     /// With a password that no router tries: until [`Self::seal`] the account lacks its rights.
@@ -232,13 +296,13 @@ impl Account {
     #[must_use]
     pub fn create(&self, secret: &str) -> String {
         let account = self.unfinished(secret);
-        format!("CREATE USER IF NOT EXISTS {account} PASSWORD EXPIRE NEVER")
+        format!("CREATE USER IF NOT EXISTS {account} PASSWORD EXPIRE NEVER {UNFINISHED}")
     }
 
     /// Leaves an account of the same name that no agent has made as [`Self::create`] would. MySQL drops no definer, and lets the agent
     /// revoke rights such as SUPER only all at once.
     #[must_use]
-    pub fn take_over(&self, secret: &str) -> [String; 3] {
+    pub fn take_over(&self, secret: &str) -> [String; 4] {
         let (name, account) = (self.quoted(), self.unfinished(secret));
         [
             format!(
@@ -247,6 +311,7 @@ impl Account {
             ),
             format!("ALTER USER {name} DEFAULT ROLE NONE"),
             format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {name}"),
+            format!("ALTER USER {name} {UNFINISHED}"),
         ]
     }
 
@@ -264,6 +329,16 @@ impl Account {
             let words = of_schemas.join(", ");
             let revoke = |schema: &&str| format!("REVOKE {words} ON `{schema}`.* FROM {to}");
             statements.extend(INTERNAL_SCHEMAS.iter().map(revoke));
+        }
+        if self.hides_monitoring && !held.hides_monitoring {
+            statements.push(format!(
+                "REVOKE SELECT ON `{MONITORING_SCHEMA}`.* FROM {to}"
+            ));
+        } else if held.hides_monitoring
+            && !self.hides_monitoring
+            && self.everywhere.contains("SELECT")
+        {
+            statements.push(format!("GRANT SELECT ON `{MONITORING_SCHEMA}`.* TO {to}"));
         }
         let nothing = Privileges::new();
         for (schema, wanted) in &self.schemas {
@@ -304,7 +379,6 @@ impl Account {
         };
         let nothing = Privileges::new();
         let mut statements = Vec::new();
-        // First, for with lower_case_table_names these may be wanted tables in other letters.
         for (table, has) in held {
             let surplus = difference(has, self.tables.get(table).unwrap_or(&nothing));
             if !surplus.is_empty() {
@@ -313,10 +387,14 @@ impl Account {
         }
         for (table, wanted) in &self.tables {
             let missing = difference(wanted, held.get(table).unwrap_or(&nothing));
-            if !missing.is_empty() {
-                // The table may be made later or lie at another replica set, and MySQL grants on a missing table only together with CREATE.
-                let words = missing.join(", ");
-                statements.push(format!("GRANT CREATE, {words} ON {} TO {to}", place(table)));
+            if missing.is_empty() {
+                continue;
+            }
+            // The table may be made later or lie at another replica set, and MySQL grants on a missing table only together with CREATE.
+            let others = missing.into_iter().filter(|it| *it != "CREATE");
+            let words = Vec::from_iter(["CREATE"].into_iter().chain(others)).join(", ");
+            statements.push(format!("GRANT {words} ON {} TO {to}", place(table)));
+            if !wanted.contains("CREATE") {
                 statements.push(revoke(&["CREATE"], table));
             }
         }
@@ -341,97 +419,4 @@ fn difference<'a>(some: &'a Privileges, others: &'a Privileges) -> Vec<&'a str> 
 }
 
 #[cfg(test)]
-mod tests {
-    use vt_proto::user::PasswordHashes;
-
-    use super::*;
-
-    fn account(name: &str, grants: &[(&str, &str)]) -> Account {
-        let grants = grants.iter().map(|(place, rights)| {
-            let place: Place = place.parse().unwrap();
-            (place, rights.parse::<Rights>().unwrap())
-        });
-        let user = User {
-            name: name.parse().unwrap(),
-            password: PasswordHashes::HIDDEN,
-            grants: grants.collect(),
-            connections_max: None,
-            statements_per_second_max: None,
-            certificate: None,
-        };
-        let snapshot = RoutingSnapshot {
-            users: vec![Arc::new(user)],
-            ..RoutingSnapshot::default()
-        };
-        accounts(&snapshot, &[]).remove(0)
-    }
-
-    #[test]
-    fn rights_are_added_first_and_taken_away_last() {
-        let reader = account("o'hara", &[("shop", "read")]);
-        let fresh = reader.grants(&Held::default());
-        assert_eq!(
-            fresh,
-            [
-                "GRANT SELECT, SHOW VIEW ON `shop`.* TO 'o\\'hara'@'%'",
-                "GRANT CREATE, SELECT ON `vitrail`.`commit_gate` TO 'o\\'hara'@'%'",
-                "REVOKE CREATE ON `vitrail`.`commit_gate` FROM 'o\\'hara'@'%'",
-            ]
-        );
-        let held = Held {
-            everywhere: reader.everywhere.clone(),
-            schemas: reader.schemas.clone(),
-            tables: reader.tables.clone(),
-        };
-        assert!(reader.is_as(&held) && reader.grants(&held).is_empty());
-        let moved = account("o'hara", &[("*", "read"), ("other", "read")]);
-        assert_eq!(
-            moved.grants(&held),
-            [
-                "GRANT SELECT, SHOW VIEW ON *.* TO 'o\\'hara'@'%'",
-                "REVOKE SELECT, SHOW VIEW ON `mysql`.* FROM 'o\\'hara'@'%'",
-                "REVOKE SELECT, SHOW VIEW ON `sys`.* FROM 'o\\'hara'@'%'",
-                "REVOKE SELECT, SHOW VIEW ON `vitrail`.* FROM 'o\\'hara'@'%'",
-                "GRANT SELECT, SHOW VIEW ON `other`.* TO 'o\\'hara'@'%'",
-                "REVOKE SELECT, SHOW VIEW ON `shop`.* FROM 'o\\'hara'@'%'",
-            ]
-        );
-        assert_ne!(reader.print(), moved.print());
-        assert_ne!(reader.password("secret"), moved.password("secret"));
-    }
-
-    #[test]
-    fn the_agents_accounts_are_no_users() {
-        // In the order of a snapshot.
-        let names = [
-            "VT_admin",
-            "app",
-            "mysql.sys",
-            "vt_app",
-            "vt_clone",
-            "vt_job",
-            "vtr_z-1",
-            "vtx",
-        ];
-        let users = names.map(|name| {
-            let user = User {
-                name: name.parse().unwrap(),
-                password: PasswordHashes::HIDDEN,
-                grants: BTreeMap::new(),
-                connections_max: None,
-                statements_per_second_max: None,
-                certificate: None,
-            };
-            Arc::new(user)
-        });
-        let snapshot = RoutingSnapshot {
-            users: users.into(),
-            ..RoutingSnapshot::default()
-        };
-        let known: Vec<String> = accounts(&snapshot, &snapshot.users)
-            .into_iter()
-            .map(|it| it.name)
-            .collect();
-        assert_eq!(known, ["app", "vt_job", "vtx"]);
-    }
-}
+mod tests;

@@ -20,11 +20,13 @@ use crate::mysqld::{
     ADMIN_USER, APP_USER, CLONE_USER,
     admin_conn::{AdminConn, AdminError, QUERY_TIMEOUT},
     app_account, app_commit_grants, clone_account, passwords, stream_account,
-    users::{Account, Held},
+    users::{Account, Held, MONITORING_SCHEMA},
 };
 
 /// So long at a time: other actions wait meanwhile.
 const TURN: Duration = Duration::from_millis(1_000);
+/// Of one account in a turn, so that each turn gets further than the one before.
+const STATEMENTS_MIN: usize = 50;
 const LOGIN_LIMIT: Duration = Duration::from_millis(500);
 /// Wrong password, unknown or locked account.
 const NOT_LET_IN: [u16; 3] = [1045, 1862, 3118];
@@ -78,9 +80,15 @@ pub async fn settle(
     be_alone(&mut conn).await?;
     let mut found = find(&mut conn).await?;
     let ignores_case: Vec<bool> = conn.rows("SELECT @@lower_case_table_names <> 0").await?;
-    for account in wanted.iter().filter(|_| ignores_case == [true]) {
-        if let Some(found) = found.get_mut(&account.name) {
-            account.respell(&mut found.held);
+    let lower: Vec<Account>;
+    let mut wanted = wanted;
+    if ignores_case == [true] {
+        lower = wanted.iter().map(Account::with_lower_case_tables).collect();
+        wanted = &lower;
+        for account in wanted {
+            if let Some(found) = found.get_mut(&account.name) {
+                account.respell(&mut found.held);
+            }
         }
     }
     let stale = passwords::due(&mut conn, secrets.file).await?;
@@ -171,6 +179,16 @@ async fn find(conn: &mut AdminConn) -> Result<BTreeMap<String, Found>, AdminErro
         if let Some(account) = named(&grantee).and_then(|name| found.get_mut(name)) {
             let held = account.held.tables.entry((schema, table)).or_default();
             held.insert(privilege);
+        }
+    }
+    let restricted = format!(
+        "SELECT user FROM mysql.user WHERE host = '%' AND JSON_CONTAINS(user_attributes->'$.Restrictions', \
+         '{{\"Database\": \"{MONITORING_SCHEMA}\", \"Privileges\": [\"SELECT\"]}}')"
+    );
+    let restricted: Vec<String> = conn.rows(&restricted).await?;
+    for name in restricted {
+        if let Some(account) = found.get_mut(&name) {
+            account.held.hides_monitoring = true;
         }
     }
     Ok(found)
@@ -290,7 +308,10 @@ impl Changing<'_> {
             if Instant::now() >= until {
                 return Ok(Left::More);
             }
-            go_on(&account.name, self.make(conn, account).await)?;
+            match self.make(conn, account, until).await {
+                Ok(Left::More) => return Ok(Left::More),
+                made => go_on(&account.name, made.map(drop))?,
+            }
         }
         for name in strangers {
             if Instant::now() >= until {
@@ -303,7 +324,12 @@ impl Changing<'_> {
         })
     }
 
-    async fn make(&mut self, conn: &mut AdminConn, account: &Account) -> Result<(), AdminError> {
+    async fn make(
+        &mut self,
+        conn: &mut AdminConn,
+        account: &Account,
+        until: Instant,
+    ) -> Result<Left, AdminError> {
         let nothing = Held::default();
         let (first, held) = match self.found.get(&account.name) {
             None => (vec![account.create(self.secret)], &nothing),
@@ -316,8 +342,15 @@ impl Changing<'_> {
             conn.execute_secret("creating an account", &statement, QUERY_TIMEOUT)
                 .await?;
         }
-        for statement in account.grants(held) {
-            conn.execute(&statement).await?;
+        for (index, statement) in account.grants(held).iter().enumerate() {
+            // Rights on many tables in many shards take thousands of statements. The next turn finds what is missing.
+            if index >= STATEMENTS_MIN
+                && statement.starts_with("GRANT CREATE")
+                && Instant::now() >= until
+            {
+                return Ok(Left::More);
+            }
+            conn.execute(statement).await?;
         }
         let mut last = vec![account.seal(self.secret)];
         // The second password is that of the former rights, except during a change of passwords. A router that has not
@@ -335,7 +368,7 @@ impl Changing<'_> {
         }
         // The password has a new salt now. If this attempt fails later, the next must not take that for a change.
         self.known.remove(&account.name);
-        Ok(())
+        Ok(Left::Nothing)
     }
 }
 

@@ -201,7 +201,7 @@ impl Host {
             known: status::Known::default(),
             source: Source::default(),
             old_server: Asking::default(),
-            users: Users::new(users),
+            users: Users::new(users, tablet.replica_set.clone()),
             tables: Tables::default(),
             widened: None,
             marks: DiskWrites::default(),

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use vt_agent_core::observed;
-use vt_proto::{epoch::Incarnation, routing::RoutingSnapshot, user::User};
+use vt_proto::{epoch::Incarnation, ids::ReplicaSetName, routing::RoutingSnapshot, user::User};
 
 use super::admin_pool::AdminPool;
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     mysqld::{
         APP_USER,
         admin_conn::{AdminConn, AdminError},
-        users::{Account, accounts},
+        users::{Account, accounts, keyspace_accounts},
     },
     replication::{
         accounts::{AccountsError, introduce},
@@ -51,6 +51,7 @@ pub struct KnownUsers {
 pub(super) struct Users {
     news: watch::Receiver<Arc<RoutingSnapshot>>,
     own: Vec<Arc<User>>,
+    replica_set: ReplicaSetName,
     /// `None`: nothing was heard yet.
     wanted: Option<Vec<Account>>,
     /// The life in which all was as wanted, and what the tables of accounts held then.
@@ -64,7 +65,7 @@ pub(super) struct Users {
 }
 
 impl Users {
-    pub(super) fn new(known: KnownUsers) -> Self {
+    pub(super) fn new(known: KnownUsers, replica_set: ReplicaSetName) -> Self {
         let KnownUsers { news, own } = known;
         Self {
             news,
@@ -76,6 +77,7 @@ impl Users {
             refused_since: None,
             problem: watch::Sender::default(),
             own,
+            replica_set,
         }
     }
 
@@ -87,7 +89,10 @@ impl Users {
         credentials: &Credentials,
     ) -> observed::Users {
         if self.news.has_changed().unwrap_or(false) {
-            let wanted = Some(accounts(&self.news.borrow_and_update(), &self.own));
+            let snapshot = Arc::clone(&self.news.borrow_and_update());
+            let mut wanted = accounts(&snapshot, &self.own);
+            wanted.extend(keyspace_accounts(&snapshot, &self.replica_set));
+            let wanted = Some(wanted);
             if wanted != self.wanted {
                 self.wanted = wanted;
                 self.settled = None;

@@ -125,6 +125,15 @@ impl CompiledTable {
         &UNLISTED
     }
 
+    /// For rows that may be in any shard, whatever their values.
+    pub fn scattered() -> &'static Self {
+        static SCATTERED: LazyLock<CompiledTable> = LazyLock::new(|| CompiledTable {
+            pinned: None,
+            ..CompiledTable::unlisted().clone()
+        });
+        &SCATTERED
+    }
+
     /// The lookup vindexes whose rows are written with those of this table.
     pub fn owned_lookups(&self) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
         let owned = self.vindexes.iter().filter(|it| it.is_owned);

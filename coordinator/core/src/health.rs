@@ -234,7 +234,7 @@ impl Health {
             report,
         };
         let old = before.map(|before| service(&before.report));
-        let abilities = |it: &Report| (it.knows_users, it.atomic_commits);
+        let abilities = |it: &Report| (it.knows_users, it.has_keyspace_accounts, it.atomic_commits);
         let changes_abilities =
             before.is_some_and(|it| abilities(&it.report) != abilities(&tablet.report));
         let new = service(&tablet.report);

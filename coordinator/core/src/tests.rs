@@ -138,6 +138,7 @@ fn fresh_report(index: u32) -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        has_keyspace_accounts: false,
         atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,

@@ -369,6 +369,7 @@ pub mod tests {
             mysql_version: None,
             committing: None,
             knows_users: false,
+            has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             not_copied: Vec::new(),
             lacks_rows: false,

@@ -225,6 +225,7 @@ fn report() -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        has_keyspace_accounts: false,
         atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,

@@ -354,7 +354,7 @@ impl Topology {
             Value::User(user) => {
                 let user_of = User {
                     revision,
-                    grants: crate::views::user::grants(user.grants),
+                    grants: crate::views::user::grants([user.grants, user.table_grants].concat()),
                     connections_max: user.connections_max,
                     statements_per_second_max: user.statements_per_second_max,
                     certificate: unless_empty(user.certificate),

@@ -52,6 +52,7 @@ impl From<Report> for wire::Report {
             mysql_version: report.mysql_version,
             committing: report.committing.map(|gtids| gtids.to_string()),
             knows_users: report.knows_users,
+            has_keyspace_accounts: report.has_keyspace_accounts,
             atomic_commits: report.atomic_commits.into(),
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,
@@ -108,6 +109,7 @@ impl TryFrom<wire::Report> for Report {
                 .map(|text| parse("committing", &text))
                 .transpose()?,
             knows_users: report.knows_users,
+            has_keyspace_accounts: report.has_keyspace_accounts,
             atomic_commits: report.atomic_commits.try_into().unwrap_or_default(),
             not_copied: report.not_copied,
             lacks_rows: report.lacks_rows,

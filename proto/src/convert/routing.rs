@@ -277,6 +277,7 @@ impl From<&ReplicaSetRoute> for wire::ReplicaSetRoute {
                 .as_ref()
                 .map_or_else(String::new, ToString::to_string),
             knows_users: set.knows_users,
+            has_keyspace_accounts: set.has_keyspace_accounts,
             atomic_commits: set.atomic_commits.into(),
             lineage: set.lineage,
         }
@@ -300,6 +301,7 @@ impl TryFrom<wire::ReplicaSetRoute> for ReplicaSetRoute {
             replicas: list("replicas", set.replicas)?,
             candidate: parse_unless_empty("candidate", &set.candidate)?,
             knows_users: set.knows_users,
+            has_keyspace_accounts: set.has_keyspace_accounts,
             atomic_commits: set.atomic_commits.try_into().unwrap_or_default(),
             lineage: set.lineage,
         })
@@ -420,6 +422,7 @@ mod tests {
                 ],
                 candidate: (state == ServingState::Slowed).then(|| "zone1-2".parse().unwrap()),
                 knows_users: true,
+                has_keyspace_accounts: true,
                 atomic_commits: Default::default(),
                 lineage: 3,
             })

@@ -64,14 +64,16 @@ pub fn password_hashes(native: &[u8], sha2: &[u8]) -> Result<PasswordHashes, Con
 
 impl From<&User> for wire::User {
     fn from(user: &User) -> Self {
-        let grants = user.grants.iter();
+        let grants = |of_tables: bool| {
+            let chosen = user.grants.iter().filter(|it| it.0.is_table() == of_tables);
+            Vec::from_iter(chosen.map(|(place, rights)| wire::Grant::from((place, *rights))))
+        };
         Self {
             name: user.name.to_string(),
             native_hash: user.password.native.to_vec(),
             sha2_hash: user.password.sha2.to_vec(),
-            grants: grants
-                .map(|(place, rights)| (place, *rights).into())
-                .collect(),
+            grants: grants(false),
+            table_grants: grants(true),
             connections_max: user.connections_max,
             statements_per_second_max: user.statements_per_second_max,
             certificate: user
@@ -96,7 +98,7 @@ impl TryFrom<wire::User> for User {
         Ok(Self {
             name: parse("name", &user.name)?,
             password: password_hashes(&user.native_hash, &user.sha2_hash)?,
-            grants: grants(user.grants)?,
+            grants: grants([user.grants, user.table_grants].concat())?,
             connections_max: user.connections_max,
             statements_per_second_max: user.statements_per_second_max,
             certificate: parse_unless_empty("certificate", &user.certificate)?,
@@ -130,6 +132,7 @@ mod tests {
             grants: BTreeMap::from([
                 ("*".parse().unwrap(), "read".parse().unwrap()),
                 ("shop".parse().unwrap(), "write,ddl".parse().unwrap()),
+                ("crm.notes".parse().unwrap(), "write".parse().unwrap()),
             ]),
             connections_max: Some(7),
             statements_per_second_max: Some(900),
@@ -140,6 +143,7 @@ mod tests {
     #[test]
     fn users_survive_the_wire() {
         let wire = wire::User::from(user());
+        assert_eq!((wire.grants.len(), wire.table_grants.len()), (2, 1));
         assert_eq!(User::try_from(wire).unwrap(), user());
     }
 

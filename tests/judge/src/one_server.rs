@@ -302,6 +302,10 @@ impl Servers for OneServer {
         Ok(self.send(Some(part), &part.text.bytes).await?.into_rows())
     }
 
+    async fn query_as_keyspace(&mut self, _: &str, part: &Part) -> Result<Vec<Row>, End> {
+        self.query_as_router(part).await
+    }
+
     fn add_columns(&mut self, (): &mut (), (keyspace, table): (&str, &[u8]), all: Vec<Column>) {
         self.world.learn(keyspace, table.to_vec(), all);
     }

@@ -50,6 +50,7 @@ pub fn first_report(replica_set: &str) -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        has_keyspace_accounts: false,
         atomic_commits: Default::default(),
         not_copied: Vec::new(),
         lacks_rows: false,

@@ -72,6 +72,11 @@ pub trait Catalog {
         Some(Details::NONE)
     }
 
+    /// Whether the user has rights on this table or view by its name. It may have none on the tables of such a view.
+    fn is_granted_singly(&self, _keyspace: &str, _table: &[u8]) -> bool {
+        false
+    }
+
     /// Whether it is known that the sequence gives no number up to this one any more.
     fn is_past(&self, _sequence: &Sequence, _id: u64) -> bool {
         true

@@ -127,6 +127,15 @@ pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
             true => known.is_none_or(|it| it.view.is_none()),
             false => it.is_unlisted() && !columns.is_empty() && known.is_none(),
         };
+        // Whether a view is kept depends on whether its table is another view.
+        let base = known.and_then(|it| it.view.as_ref()?.only_table.as_ref());
+        if let Some(table) = base.filter(|base| {
+            catalog.is_granted_singly(keyspace, &it.name)
+                && catalog.columns(keyspace, base).is_none()
+        }) {
+            let (keyspace, table) = (keyspace.to_owned(), table.clone());
+            return Some(Question::Columns { keyspace, table });
+        }
         lacks_details.then(|| details_question(it))
     })
 }
@@ -169,6 +178,10 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Ref
                 table: String::from_utf8_lossy(&name).into_owned(),
             });
         }
+        let table = match kept_view(statement, keyspace, &name) {
+            Some(base) => keyspace.vschema.map(|it| place_of_view(it.table(base))),
+            None => table,
+        };
         let mut used = RoutedTable {
             is_narrowed: false,
             reduction: Reduction::default(),
@@ -185,6 +198,36 @@ pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Ref
         all.push(used);
     }
     Ok(all)
+}
+
+/// The only table of a view that is not replaced by its query, because the user may lack rights on that table.
+/// Each shard reads its own view then, with the rights of the view's definer.
+pub fn kept_view<'a>(
+    statement: &Statement<'a>,
+    keyspace: Keyspace<'_>,
+    name: &[u8],
+) -> Option<&'a [u8]> {
+    let catalog = statement.catalog;
+    let table = catalog
+        .details(keyspace.name, name)?
+        .view
+        .as_ref()?
+        .only_table
+        .as_deref()?;
+    let is_table = catalog
+        .columns(keyspace.name, table)?
+        .iter()
+        .all(|it| !it.is_of_view);
+    (is_table && catalog.is_granted_singly(keyspace.name, name)).then_some(table)
+}
+
+/// Where the rows of such a view are. It may rename or leave out the sharding key of its table.
+fn place_of_view(table: Option<&CompiledTable>) -> &CompiledTable {
+    match table {
+        Some(table) if table.primary().is_some() => CompiledTable::scattered(),
+        Some(table) if table.pinned.is_some() => table,
+        _ => CompiledTable::unlisted(),
+    }
 }
 
 /// Leaves the shards that a qualifier names. They have to be whole.

@@ -17,7 +17,7 @@ use crate::sharding::select::listing::{combines_rows, outermost_block};
 use crate::sharding::select::scan::lock;
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::{RoutedTable, details, path, unqualify};
+use crate::sharding::table::{RoutedTable, details, kept_view, path, unqualify};
 
 /// The statement with one level of views replaced. None: it names no view.
 pub fn expanded(
@@ -30,7 +30,20 @@ pub fn expanded(
             .view
             .as_ref()
             .ok_or(Refusal::Confused)?;
-        if !statement.names.table(table.id).changes {
+        let changes = statement.names.table(table.id).changes;
+        if changes
+            && statement
+                .catalog
+                .is_granted_singly(table.keyspace.name, &table.name)
+        {
+            let name = String::from_utf8_lossy(&table.name);
+            return construct(format!(
+                "a write through the view {name} by a user with rights on single tables; write to its base table"
+            ));
+        } else if kept_view(statement, table.keyspace, &table.name).is_some() {
+            continue;
+        }
+        if !changes {
             statement.allowance.claim(view.query.len())?;
             check_strings(statement, table, view)?;
             splices.replace(

@@ -358,7 +358,8 @@ async fn go_on(
     retries: &mut Retries,
 ) -> Result<(), RouterError> {
     let is_stranger = absent == Absent::User;
-    if is_stranger && place.snapshot.user(&state.user).is_none() {
+    if is_stranger && state.keyspace_account.is_none() && place.snapshot.user(&state.user).is_none()
+    {
         if !state.is_of_file(&place.snapshot) {
             return Err(RouterError::UserDropped(state.user.clone()));
         }

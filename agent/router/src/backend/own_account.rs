@@ -1,11 +1,15 @@
-//! Statements that the router runs with its own account, each in a separate transaction: for sequences, and for checks
-//! of tables.
+//! Statements that the router runs for itself, each in a separate transaction: for sequences, and for checks of tables.
+//!
+//! The routers' own account has all rights, so it reads only `information_schema` and the schema `vitrail`. A user can
+//! replace any other table by a view, whose functions would run with those rights. Statements on a keyspace's tables
+//! therefore run with that keyspace's account.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_interpreter::Row;
 use vt_planner::sharding::Part;
+use vt_proto::user::User;
 use vt_sql::Traits;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
@@ -35,20 +39,36 @@ impl OwnAccount<'_> {
         state
     }
 
-    pub async fn rows(self, part: &Part) -> Result<Vec<Row>, Failure> {
-        let (_, answer) = self.run(part).await?;
-        let result = TextResult::parse(&answer, Capabilities::PROTOCOL_41);
-        Ok(result.map_err(RouterError::from)?.rows)
+    /// A session that can read the tables of this keyspace and update its counters, and nothing else.
+    pub fn session_in(self, keyspace: &str) -> Result<State, RouterError> {
+        let unknown = |_| RouterError::UnknownDatabase(keyspace.to_owned());
+        let account = User::of_keyspace(&keyspace.parse().map_err(unknown)?);
+        let mut state = self.session();
+        state.user = account.name.to_string();
+        state.keyspace_account = Some(Arc::new(account));
+        Ok(state)
+    }
+
+    /// For a query of `information_schema`.
+    pub async fn catalog_rows(self, part: &Part) -> Result<Vec<Row>, Failure> {
+        rows_of(&self.run(self.session(), part).await?.1)
+    }
+
+    pub async fn table_rows(self, keyspace: &str, part: &Part) -> Result<Vec<Row>, Failure> {
+        rows_of(&self.run(self.session_in(keyspace)?, part).await?.1)
+    }
+
+    pub async fn change_table(self, keyspace: &str, part: &Part) -> Result<Summary, Failure> {
+        Ok(self.run(self.session_in(keyspace)?, part).await?.0)
     }
 
     /// A server's error is a failure.
-    pub async fn run(self, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
+    async fn run(self, mut state: State, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
         let replica_set = self.worker.catalog.set(part.set);
         let target = Target {
             replica_set: replica_set.ok_or(RouterError::NoKeyspace)?,
             schema: part.schema.as_str().into(),
         };
-        let mut state = self.session();
         // By default, a server shows AUTO_INCREMENT counters that are up to a day old.
         state.settings =
             Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());
@@ -71,6 +91,11 @@ impl OwnAccount<'_> {
             None => Ok((summary, answer)),
         }
     }
+}
+
+fn rows_of(answer: &[u8]) -> Result<Vec<Row>, Failure> {
+    let result = TextResult::parse(answer, Capabilities::PROTOCOL_41);
+    Ok(result.map_err(RouterError::from)?.rows)
 }
 
 /// None: the server says that there is no such table.

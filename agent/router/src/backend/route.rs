@@ -96,7 +96,12 @@ pub fn resolve(
     if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {
         return Resolution::Refuse(RouterError::UserReserved(state.user.clone()));
     }
-    let login = user.filter(|_| set.knows_users).and_then(Login::of);
+    let login = match &state.keyspace_account {
+        Some(account) => set
+            .has_keyspace_accounts
+            .then(|| Login::of_account(account)),
+        None => user.filter(|_| set.knows_users).and_then(Login::of),
+    };
     let is_of_file = state.is_of_file(&snapshot);
     let key = |server: Server| PoolKey {
         login: login

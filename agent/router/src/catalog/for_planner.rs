@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use vt_planner::sharding::{
     Catalog, Column, Details, IdSpacing, Keys, Keyspace, NewIds, Refusal, Sequence,
 };
+use vt_sql::ddl::NameCase;
 
 use super::StatementCatalog;
 
@@ -86,6 +87,12 @@ impl Catalog for StatementCatalog {
         self.temporary(keyspace, table)
             .map(|_| Details::NONE)
             .or_else(stored)
+    }
+
+    fn is_granted_singly(&self, keyspace: &str, table: &[u8]) -> bool {
+        let user = self.table_user.as_ref();
+        let mut granted = user.into_iter().flat_map(|it| it.table_grants(keyspace));
+        granted.any(|it| NameCase::Insensitive.same(it.0, &String::from_utf8_lossy(table)))
     }
 
     fn is_past(&self, sequence: &Sequence, id: u64) -> bool {

@@ -1,4 +1,4 @@
-//! Reads the table metadata that the checks need, with the router's own account.
+//! Reads the metadata and the rows that the checks need, whatever the session's user may see.
 
 use std::collections::BTreeSet;
 
@@ -67,14 +67,24 @@ impl<'a> Inspector<'a> {
         self.keyspace().shards.len() > 1
     }
 
+    /// For a query of `information_schema`.
+    pub(super) async fn catalog_at(
+        &self,
+        shard: &Shard,
+        sql: impl Into<Vec<u8>>,
+    ) -> Result<Vec<Row>, Failure> {
+        let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
+        self.account.catalog_rows(&part).await
+    }
+
+    /// For a query of the keyspace's tables.
     pub(super) async fn rows_at(
         &self,
         shard: &Shard,
         sql: impl Into<Vec<u8>>,
     ) -> Result<Vec<Row>, Failure> {
-        self.account
-            .rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
-            .await
+        let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
+        self.account.table_rows(self.keyspace().name, &part).await
     }
 
     /// The same vschema, which finds tables as the servers do.
@@ -90,7 +100,7 @@ impl<'a> Inspector<'a> {
                 .any(|it| it.1.owned_lookups().next().is_some())
         {
             vschema.name_case = Some(name_case_of(
-                &self.rows_at(&self.first, NAME_CASE_QUERY).await?,
+                &self.catalog_at(&self.first, NAME_CASE_QUERY).await?,
             ));
         }
         Ok(vschema)
@@ -102,7 +112,7 @@ impl<'a> Inspector<'a> {
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {schema}"
         );
         Ok(self
-            .rows_at(&self.first, sql)
+            .catalog_at(&self.first, sql)
             .await?
             .into_iter()
             .flatten()
@@ -116,7 +126,7 @@ impl<'a> Inspector<'a> {
         let last = self.keyspace().shards.last().unwrap_or(&self.first);
         for (found, shard) in found.iter_mut().zip([&self.first, last]) {
             *found = !self
-                .rows_at(shard, Column::query(&shard.schema, table))
+                .catalog_at(shard, Column::query(&shard.schema, table))
                 .await?
                 .is_empty();
         }
@@ -125,7 +135,7 @@ impl<'a> Inspector<'a> {
 
     async fn columns(&self, table: &[u8]) -> Result<TableFacts, Failure> {
         let rows = self
-            .rows_at(&self.first, Column::query(&self.first.schema, table))
+            .catalog_at(&self.first, Column::query(&self.first.schema, table))
             .await?;
         Ok(TableFacts {
             name: table.to_vec(),
@@ -144,7 +154,7 @@ impl<'a> Inspector<'a> {
             "SELECT table_collation FROM information_schema.tables WHERE table_schema = {schema} AND table_name = {name}"
         );
         facts.collation = text(
-            self.rows_at(&self.first, sql)
+            self.catalog_at(&self.first, sql)
                 .await?
                 .into_iter()
                 .flatten()
@@ -158,19 +168,20 @@ impl<'a> Inspector<'a> {
              WHERE r.constraint_schema = {schema} AND r.table_name = {name} AND k.referenced_table_name IS NOT NULL"
         );
         facts.cascades = self
-            .rows_at(&self.first, sql)
+            .catalog_at(&self.first, sql)
             .await?
             .into_iter()
             .filter_map(cascade)
             .collect();
         let triggers = self
             .account
-            .rows(&Details::triggers(&self.first, table))
+            .catalog_rows(&Details::triggers(&self.first, table))
             .await?;
         facts.triggers = triggers.into_iter().flatten().flatten().collect();
         for part in Details::filled_shards(self.keyspace().shards, 0, table) {
             // A broken run of CREATE, DROP or RENAME has left it in some shards only.
-            let rows = if_table_exists(self.account.rows(&part).await)?.unwrap_or_default();
+            let rows = if_table_exists(self.account.table_rows(self.keyspace().name, &part).await)?
+                .unwrap_or_default();
             facts.filled_shards.extend(
                 rows.iter()
                     .filter_map(|it| Some(number(it.first())? as usize)),
@@ -214,7 +225,7 @@ impl<'a> Inspector<'a> {
 
     pub(super) async fn keys(&self, table: &[u8]) -> Result<Keys, Failure> {
         let rows = self
-            .rows_at(&self.first, Keys::query(&self.first.schema, table))
+            .catalog_at(&self.first, Keys::query(&self.first.schema, table))
             .await?;
         let pairs = rows
             .into_iter()
@@ -265,7 +276,7 @@ impl<'a> Inspector<'a> {
              UNION SELECT CAST(constraint_name AS BINARY) FROM information_schema.table_constraints {filter}"
         );
         Ok(self
-            .rows_at(shard, sql)
+            .catalog_at(shard, sql)
             .await?
             .into_iter()
             .flatten()

@@ -110,7 +110,7 @@ impl Inspector<'_> {
             lookup.keyspace().unwrap_or(self.keyspace().name),
         )?;
         let to = std::slice::from_ref(&lookup.to);
-        let found = self
+        let found = home
             .count(
                 home.keyspace().shards,
                 lookup.table_name().as_bytes(),
@@ -184,7 +184,7 @@ impl Inspector<'_> {
         Ok(false)
     }
 
-    /// The sums of [`Proof::count_query`] over these shards.
+    /// The sums of [`Proof::count_query`] over these shards of its keyspace.
     async fn count(
         &self,
         shards: &[Shard],

@@ -56,7 +56,7 @@ impl Inspector<'_> {
             has_name("action_statement"),
             has_name("routine_definition")
         );
-        Ok(!self.rows_at(shard, sql).await?.is_empty())
+        Ok(!self.catalog_at(shard, sql).await?.is_empty())
     }
 
     /// Whether the table in some shard meets the conditions.

@@ -60,7 +60,7 @@ impl Executor<'_> {
         );
         let rows = self
             .own_account()
-            .rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
+            .catalog_rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
             .await?;
         let all = rows.into_iter().filter_map(|row| {
             let [name, body] = <[_; 2]>::try_from(row).ok()?;

@@ -321,6 +321,8 @@ impl Executor<'_> {
         catalog
             .temporary_tables
             .clone_from(&self.state.pins.temporary_tables);
+        let user = self.state.account.as_ref().map(|it| &it.user);
+        catalog.table_user = user.filter(|it| it.has_table_grants()).cloned();
     }
 
     /// Where a statement without tables goes.

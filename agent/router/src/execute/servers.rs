@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use vt_interpreter::{Changes, Lookups, Row, Rows, Servers};
 use vt_planner::sharding::{
-    Catalog, Column, Details, Fetch, Keys, Leftovers, Part, Plan, Refusal, ResultColumn, Sequence,
-    Shard,
+    Catalog, Column, Details, Fetch, Keys, Leftovers, NEUTRAL_SCHEMA, Part, Plan, Refusal,
+    ResultColumn, Sequence, SequenceKind, Shard,
 };
 use vt_sql::{LexOptions, syntax::Modes};
 use vt_wire::result_set::{TextResult, parse_row};
@@ -20,6 +20,7 @@ use crate::backend::{Failure, Request};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
+use crate::rights::tables::rights_on_any_spelling;
 use crate::transaction::parallel::fill;
 
 const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
@@ -53,6 +54,16 @@ impl Servers for Executor<'_> {
     }
 
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
+        // A server would hide from this user the foreign keys of other tables, on which plans depend.
+        if self
+            .state
+            .account
+            .as_ref()
+            .is_some_and(|it| it.user.has_table_grants())
+        {
+            let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
+            return self.query_as_router(&part).await;
+        }
         let statement = ServerStatement {
             target: Some(self.worker.catalog.target(shard)?),
             sql: sql.into_bytes(),
@@ -61,7 +72,15 @@ impl Servers for Executor<'_> {
     }
 
     async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Failure> {
-        self.own_account().rows(part).await
+        self.own_account().catalog_rows(part).await
+    }
+
+    async fn query_as_keyspace(
+        &mut self,
+        keyspace: &str,
+        part: &Part,
+    ) -> Result<Vec<Row>, Failure> {
+        self.own_account().table_rows(keyspace, part).await
     }
 
     async fn resolve_table(
@@ -124,6 +143,18 @@ impl Servers for Executor<'_> {
         sequence: &Sequence,
         id: u64,
     ) -> Result<(), Failure> {
+        // An UPDATE of several tables may be refused only by the server, and must not have used up a table's ids by then.
+        if let (Some(user), SequenceKind::Automatic) = (&catalog.table_user, sequence.kind) {
+            let table = String::from_utf8_lossy(&sequence.table);
+            let held = rights_on_any_spelling(user, &sequence.keyspace, &table);
+            if !(held.write || held.ddl || held.admin) {
+                return Err(Failure::Answer(RouterError::RightMissing {
+                    user: user.name.to_string(),
+                    lacking: "write".to_owned(),
+                    place: format!("{}.{table}", sequence.keyspace),
+                }));
+            }
+        }
         Box::pin(self.raise_above(sequence, id)).await?;
         catalog.raised.push((sequence.clone(), id));
         Ok(())

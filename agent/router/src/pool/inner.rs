@@ -40,10 +40,16 @@ impl Login {
     /// `None`: it comes with the routers' own account.
     #[must_use]
     pub fn of(user: &Arc<User>) -> Option<Self> {
-        user.has_account().then(|| Self {
+        user.has_account().then(|| Self::of_account(user))
+    }
+
+    /// Also for an account that no client can have.
+    #[must_use]
+    pub fn of_account(user: &Arc<User>) -> Self {
+        Self {
             user: Arc::clone(user),
             mark: user.mark(),
-        })
+        }
     }
 
     /// Its account, by the secret that routers share with the agents.

@@ -6,7 +6,7 @@ use vt_sql::{LexOptions, classify, statements};
 use super::*;
 use crate::state::Role;
 
-fn user(grants: &[(&str, &str)]) -> User {
+pub(super) fn user(grants: &[(&str, &str)]) -> User {
     let parsed = |(place, rights): &(&str, &str)| (place.parse().unwrap(), rights.parse().unwrap());
     User {
         name: "app".parse().unwrap(),

@@ -218,7 +218,7 @@ impl Session {
         })?;
         subject.is_portable &= is_plain;
         let (user, snapshot) = (self.known_user()?, self.worker.topology.load());
-        let may_read = |name: &str| user.rights_in(name).allow(Needs::READ.rights);
+        let may_read = |name: &str| user.rights_within(name).allow(Needs::READ.rights);
         let chosen = choose(&snapshot, (database, named), &subject, may_read).transpose()?;
         let role = self.state.role();
         Some(chosen.map(|it| Detour {

@@ -284,7 +284,7 @@ impl Session {
         self.trace_query(&mut request, length);
         match is_alone {
             true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,
-            true if lists_xa => Box::pin(self.recover_xa(request, sequence, kind)).await,
+            true if lists_xa => Box::pin(self.recover_xa(request, sequence)).await,
             _ => pin!(self.carry_out(request, sequence, kind)).await,
         }
     }

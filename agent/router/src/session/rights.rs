@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use vt_planner::sharding::Refusal;
 use vt_proto::atomic_commit::SCHEMA;
-use vt_sql::{Kind, classify};
+use vt_sql::{Kind, classify, ddl::decode};
 use vt_wire::result_set::{Column, TextResult};
 
 use super::{End, Session};
 use crate::analysis::is_query;
 use crate::backend::route::find_replica_set;
 use crate::error::{CommitError, RouterError};
-use crate::rights;
+use crate::rights::{self, tables};
 use crate::state::Database;
 use crate::users::{Known, Needs};
 
@@ -47,7 +47,9 @@ impl Session {
         if self.worker.topology.has_holds() || self.worker.topology.has_rules() {
             self.check_moving_tables(named, text)?;
         }
-        rights::check(user, needs, self.state.database.as_ref(), named, text).map_err(|error| {
+        let checked = rights::check(user, needs, self.state.database.as_ref(), named, text);
+        let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
+        checked.map_err(|error| {
             match error {
                 // A server refuses a query by its table (1142), also where the account has no right at all.
                 RouterError::DatabaseDenied { user, database }
@@ -66,6 +68,48 @@ impl Session {
             true => rights::check_information(user, text),
             false => Ok(()),
         }
+    }
+
+    /// Whether rights on single tables allow a text that the user's rights in whole keyspaces do not.
+    fn check_tables(
+        &self,
+        user: &Known,
+        needs: Needs,
+        (named, text): (&[String], &[u8]),
+        refusal: RouterError,
+    ) -> Result<(), RouterError> {
+        let database = self.state.database.as_ref();
+        let mut keyspaces = named
+            .iter()
+            .map(String::as_str)
+            .chain(database.map(Database::name));
+        if !keyspaces.any(|it| user.table_grants(it).next().is_some()) {
+            return Err(refusal);
+        }
+        let are_distinct = |keyspace: &str, one: &str, other: &str| {
+            let snapshot = self.worker.topology.load();
+            let catalog = self
+                .worker
+                .catalog
+                .for_statement(&snapshot, Some(keyspace), &[]);
+            let listed = catalog
+                .vschema(keyspace)
+                .into_iter()
+                .flat_map(|it| it.tables());
+            let is_one = |name: &[u8]| name == one.as_bytes() || name == other.as_bytes();
+            listed.filter(|it| is_one(it.0)).count() == 2
+        };
+        // Only the names matter here, and they are granted in UTF-8.
+        let sql = decode(text, &self.state.charset());
+        let text = tables::Text {
+            sql: sql.as_bytes(),
+            options: &self.state.lex.for_utf8(),
+            modes: self.state.modes(),
+            database,
+            named,
+            are_distinct: &are_distinct,
+        };
+        tables::check(user, needs, &text, refusal)
     }
 
     /// Whether a text that names these keyspaces takes the session's connection out of its schema. It goes to the information schema

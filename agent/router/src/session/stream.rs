@@ -4,16 +4,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vt_sql::ddl::NameCase;
 use vt_wire::binlog::request::DumpRequest;
 use vt_wire::command::CommandByte;
 use vt_wire::response::put_rows_end;
 
 use super::{End, Incoming, Session};
 use crate::Phase;
+use crate::backend::internal::error_of;
+use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
 use crate::error::{self, RouterError};
+use crate::execute::ServerStatement;
 use crate::stream::Stop;
 use crate::stream::feed::Feed;
-use crate::stream::serve::{Stream, Streamer};
+use crate::stream::serve::{Meant, Stream, Streamer};
 
 impl Session {
     pub(super) async fn other_command(
@@ -91,6 +95,17 @@ impl Session {
             checksums,
             period.is_some(),
         )?;
+        let mut name_case = NameCase::default();
+        if matches!(meant, Meant::Keyspace(_))
+            && self.known_user().is_some_and(|it| it.has_table_grants())
+        {
+            let (target, sql) = (self.state.lease_target(), NAME_CASE_QUERY.into());
+            let answer = self
+                .executor()
+                .result_of(&ServerStatement { target, sql })
+                .await;
+            name_case = name_case_of(&answer.map_err(error_of)?.rows);
+        }
         self.reset();
         self.state.process.hold(self.state.kept_for(), None);
         Ok(Stream {
@@ -98,6 +113,7 @@ impl Session {
             feed,
             period,
             ends: request.ends,
+            name_case,
         })
     }
 

@@ -4,6 +4,7 @@
 //! reads its last transaction again, and skips as many events as it had read of it.
 
 mod course;
+mod granted;
 mod look_back;
 mod recent;
 mod rewrite;
@@ -20,6 +21,7 @@ use vt_vschema::{Keyspace, TableKind};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
 use self::course::Course;
+use self::granted::GrantedTables;
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
 use super::feed::{Feed, old_copy_in};
@@ -123,9 +125,10 @@ impl Streamer<'_> {
     pub(super) async fn follow_keyspace(
         &mut self,
         reader: Reader<'_>,
-        name: &str,
+        (name, name_case): (&str, NameCase),
         feed: &mut Feed,
     ) -> Result<(), Stop> {
+        let mut user = None;
         let mut merge = Merge {
             reader,
             parts: BTreeMap::new(),
@@ -137,6 +140,11 @@ impl Streamer<'_> {
         loop {
             let mut changes = self.worker.topology.subscribe();
             self.check_user()?;
+            let newest = self.user()?;
+            if user.as_ref().is_none_or(|it| !Arc::ptr_eq(it, &newest)) {
+                merge.rewriter.granted = GrantedTables::of(&newest, name, name_case);
+                user = Some(newest);
+            }
             merge.renew(name, feed)?;
             let Merge {
                 is_switching,

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use vt_proto::ids::ReplicaSetName;
+use vt_sql::ddl::NameCase;
 
 use super::feed::Feed;
 use super::fold::Gtid;
 use super::log::{Log, Next, Reader};
 use super::moved::{check_moves, check_old_copy, other_moves};
-use super::{Stop, lacks_right, may_stream};
+use super::{STREAM, Stop, lacks_right};
 use crate::Shared;
 use crate::account::renew_account;
 use crate::backend::Worker;
@@ -44,6 +45,8 @@ pub struct Stream {
     pub period: Option<Duration>,
     /// It wants nothing behind the present end of the log.
     pub ends: bool,
+    /// How the servers compare the names of tables, if the user has rights on single ones.
+    pub name_case: NameCase,
 }
 
 /// The parts of a session that reading the binary log needs.
@@ -59,7 +62,7 @@ impl Streamer<'_> {
         self.state.account.as_ref().map(|account| &account.user)
     }
 
-    fn user(&self) -> Result<Arc<Known>, RouterError> {
+    pub(super) fn user(&self) -> Result<Arc<Known>, RouterError> {
         let user = self.known_user().cloned();
         user.ok_or_else(|| RouterError::UserDropped(self.state.user.clone()))
     }
@@ -69,7 +72,7 @@ impl Streamer<'_> {
         let (snapshot, user) = (self.worker.topology.load(), self.user()?);
         match &self.state.database {
             Some(Database::Keyspace { name, .. }) if self.state.reads_keyspace_log => {
-                match may_stream(&user, Some(name)) {
+                match user.rights_within(name).allow(STREAM) {
                     true => Ok(Meant::Keyspace(name.clone())),
                     false => Err(lacks_right(&user, name)),
                 }
@@ -97,7 +100,8 @@ impl Streamer<'_> {
                 Box::pin(self.follow_set(Log::new(reader, set.clone()), &mut stream.feed)).await
             }
             Meant::Keyspace(name) => {
-                Box::pin(self.follow_keyspace(reader, name, &mut stream.feed)).await
+                Box::pin(self.follow_keyspace(reader, (name, stream.name_case), &mut stream.feed))
+                    .await
             }
         }
     }

@@ -217,6 +217,7 @@ pub fn snapshot(
             replicas: replicas.collect(),
             candidate: None,
             knows_users: false,
+            has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             lineage: 0,
         })],

@@ -1,91 +1,128 @@
-//! Finds the tables outside a keyspace that its vschema uses: sequences and lookup tables. Routers read and write them
-//! in the user's own transaction, so the user's account needs privileges on exactly these tables.
+//! Finds the sequences and lookup tables that a keyspace or a table uses. Routers read and write them in the user's own
+//! transaction, so the user's account needs privileges on exactly these tables.
 
 use std::collections::BTreeMap;
 
-use vt_proto::{routing::RoutingSnapshot, user::Rights};
+use vt_proto::{
+    ids::KeyspaceName,
+    routing::{KeyspaceRoute, RoutingSnapshot},
+    user::{Place, Rights, check_table_name},
+};
+use vt_sql::ddl::NameCase;
 use vt_vschema::{Keyspace, TableName, vindex::Vindex};
 
-/// MySQL's limit, in characters.
-const NAME_LENGTH_MAX: usize = 64;
+type Words = &'static [&'static str];
 
-const READ: &[&str] = &["SELECT"];
+const NOTHING: Words = &[];
+const READ: Words = &["SELECT"];
 /// MySQL asks for UPDATE for a locking read, too.
-const UPDATE: &[&str] = &["SELECT", "UPDATE"];
-const CHANGE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+const UPDATE: Words = &["SELECT", "UPDATE"];
+const CHANGE: Words = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
 /// One such table in one shard, and the privileges on it that users of the vschema's keyspace need.
 #[derive(Debug)]
 pub(super) struct Used {
     pub schema: String,
     pub table: String,
-    to_read: &'static [&'static str],
-    to_write: &'static [&'static str],
+    to_read: Words,
+    to_write: Words,
 }
 
 impl Used {
-    /// For a user with these rights in the vschema's keyspace.
-    pub(super) fn privileges(&self, rights: Rights) -> &'static [&'static str] {
+    /// For a user with these rights in the keyspace or on the table that uses it.
+    pub(super) fn privileges(&self, rights: Rights) -> Words {
         if rights.write || rights.admin {
             self.to_write
         } else if rights.read {
             self.to_read
         } else {
-            &[]
+            NOTHING
         }
     }
 }
 
-/// By the keyspace whose vschema names them.
-pub(super) type UsedTables<'a> = BTreeMap<&'a str, Vec<Used>>;
-
-pub(super) fn used_tables(snapshot: &RoutingSnapshot) -> UsedTables<'_> {
-    let all = snapshot.keyspaces.iter().filter_map(|route| {
-        let vschema = Keyspace::parse(route.vschema.as_deref()?).ok()?.document;
-        Some((route.name.as_str(), used_by(&vschema, snapshot)))
-    });
-    all.collect()
+/// The vschemas that keyspaces have, and those that a workflow may switch them to.
+pub(super) struct Vschemas<'a> {
+    snapshot: &'a RoutingSnapshot,
+    by_keyspace: BTreeMap<&'a str, Vec<Keyspace>>,
 }
 
-fn used_by(vschema: &Keyspace, snapshot: &RoutingSnapshot) -> Vec<Used> {
-    let mut used = Vec::new();
-    let mut add =
-        |name: &str, to_read: &'static [&'static str], to_write: &'static [&'static str]| {
-            let Ok(TableName {
-                keyspace: Some(keyspace),
-                table,
-            }) = name.parse::<TableName>()
-            else {
-                return;
-            };
-            // Only in keyspaces, so never in a schema of the system.
-            let route = snapshot.keyspace(&keyspace).filter(|_| is_name(&table));
-            for shard in route.into_iter().flat_map(|it| &it.shards) {
-                used.push(Used {
-                    schema: shard.schema.clone(),
-                    table: table.clone(),
+/// The schemas of a keyspace's shards. The rights must be there before a workflow switches to other ones.
+pub(super) fn schemas_of(route: &KeyspaceRoute) -> impl Iterator<Item = &String> {
+    let coming = route.workflows.iter().flat_map(|it| &it.other_schemas);
+    route.shards.iter().map(|it| &it.schema).chain(coming)
+}
+
+impl<'a> Vschemas<'a> {
+    pub(super) fn of(snapshot: &'a RoutingSnapshot) -> Self {
+        let all = snapshot.keyspaces.iter().map(|route| {
+            let coming = route.workflows.iter().map(|it| &it.other_vschema);
+            let texts = route.vschema.iter().chain(coming);
+            let parsed = texts.filter_map(|it| Some(Keyspace::parse(it).ok()?.document));
+            (route.name.as_str(), parsed.collect())
+        });
+        Self {
+            snapshot,
+            by_keyspace: all.collect(),
+        }
+    }
+
+    /// What a user needs who has rights in this keyspace or on this table.
+    pub(super) fn used_by(&self, place: &Place) -> Vec<Used> {
+        let Some(keyspace) = place.keyspace().map(KeyspaceName::as_str) else {
+            return Vec::new();
+        };
+        let mut used = Vec::new();
+        for vschema in self.by_keyspace.get(keyspace).into_iter().flatten() {
+            for (name, to_read, to_write) in named_by(vschema, place) {
+                let Ok(name) = name.parse::<TableName>() else {
+                    continue;
+                };
+                // Rights in the whole keyspace cover its own tables.
+                let own = Some(keyspace).filter(|_| place.is_table());
+                // Only in keyspaces, so never in a schema of the system.
+                let route = (name.keyspace.as_deref().or(own))
+                    .and_then(|it| self.snapshot.keyspace(it))
+                    .filter(|_| check_table_name(&name.table).is_ok());
+                used.extend(route.into_iter().flat_map(schemas_of).map(|schema| Used {
+                    schema: schema.clone(),
+                    table: name.table.clone(),
                     to_read,
                     to_write,
-                });
+                }));
             }
-        };
-    for table in vschema.tables.values() {
-        if let Some(auto_increment) = &table.auto_increment {
-            add(&auto_increment.sequence, &[], UPDATE);
         }
+        used
     }
-    for definition in vschema.vindexes.values() {
-        let vindex = Vindex::new(&definition.type_name, &definition.params).ok();
-        if let Some(lookup) = vindex.as_ref().and_then(Vindex::lookup) {
-            let is_owned = !definition.owner.is_empty();
-            add(&lookup.table, READ, if is_owned { CHANGE } else { UPDATE });
-        }
-    }
-    used
 }
 
-/// Whether a table can have this name. A GRANT that fails would keep the user from logging in.
-fn is_name(table: &str) -> bool {
-    let is_allowed = |it: char| !it.is_control() && it <= '\u{FFFF}';
-    table.chars().count() <= NAME_LENGTH_MAX && table.chars().all(is_allowed)
+/// The sequences and lookup tables of a whole vschema or of one table, with the privileges to read and to write there.
+fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Words, Words)> {
+    let only = match place {
+        Place::Table(_, table) => Some(table),
+        _ => None,
+    };
+    // The servers may ignore case. They do not if the vschema has both spellings.
+    let is_meant = |name: &String| {
+        only.is_none_or(|it| {
+            it == name || !vschema.tables.contains_key(it) && NameCase::Insensitive.same(it, name)
+        })
+    };
+    let tables = vschema.tables.iter().filter(|it| is_meant(it.0));
+    let tables = Vec::from_iter(tables.map(|it| it.1));
+    let sequences = tables.iter().filter_map(|it| it.auto_increment.as_ref());
+    let mut named = Vec::from_iter(sequences.map(|it| (it.sequence.clone(), NOTHING, UPDATE)));
+    for (name, definition) in &vschema.vindexes {
+        let mut vindexes = tables.iter().flat_map(|it| &it.column_vindexes);
+        if only.is_some() && !vindexes.any(|it| it.name == *name) {
+            continue;
+        }
+        let vindex = Vindex::new(&definition.type_name, &definition.params).ok();
+        if let Some(lookup) = vindex.as_ref().and_then(Vindex::lookup) {
+            let is_owned = !definition.owner.is_empty() && is_meant(&definition.owner);
+            let to_write = if is_owned { CHANGE } else { UPDATE };
+            named.push((lookup.table.clone(), READ, to_write));
+        }
+    }
+    named
 }

@@ -172,7 +172,7 @@ async fn users_have_their_rights_and_no_more() {
         ("INSERT INTO shop.t VALUES (1)", true),
         ("CREATE TABLE shop.u (i INT PRIMARY KEY)", true),
         ("CREATE VIEW shop.v AS SELECT * FROM shop.t", true),
-        ("XA RECOVER", true),
+        ("XA RECOVER", false),
         ("SELECT * FROM other.t", false),
         ("DROP TABLE other.t", false),
         ("DROP DATABASE other", false),
@@ -216,6 +216,50 @@ async fn users_have_their_rights_and_no_more() {
     assert_eq!(value(&mut admin, rights).await, "appY,xN");
     admin.carry_out(&["DROP USER x"]).await;
     sequences_and_lookups_need_no_other_right(&tablet, &mut known).await;
+    only_administrators_see_other_sessions(&tablet, &mut known).await;
+    rights_on_many_tables_are_granted_in_turns(&tablet, &mut known).await;
+}
+
+async fn only_administrators_see_other_sessions(tablet: &TestTablet, known: &mut Prints) {
+    for (rights, sees) in [
+        ("read", false),
+        ("admin", true),
+        ("read,write", false),
+        ("ddl", false),
+    ] {
+        let users = wanted(&[("wide", &[("*", rights)])]);
+        settle_all(tablet, &users, known).await;
+        let found = find(&mut tablet.admin().await).await.unwrap();
+        assert!(users[0].is_as(&found["wide"].held), "{rights}");
+        let mut wide = Conn::new(options(tablet, &users[0])).await.unwrap();
+        for sql in [
+            "XA RECOVER",
+            "SELECT xid_gtrid FROM performance_schema.events_transactions_current",
+        ] {
+            assert_eq!(may(&mut wide, sql).await, sees, "{rights}: {sql}");
+        }
+    }
+}
+
+async fn rights_on_many_tables_are_granted_in_turns(tablet: &TestTablet, known: &mut Prints) {
+    let places = Vec::from_iter((0..200).map(|it| format!("shop.later`{it}")));
+    let mut grants = Vec::from_iter(places.iter().map(|it| (it.as_str(), "read")));
+    grants.extend([("shop.t", "read"), ("shop.u", "write,ddl")]);
+    let users = wanted(&[("ann", &grants)]);
+    settle_all(tablet, &users, known).await;
+    let found = find(&mut tablet.admin().await).await.unwrap();
+    assert!(users[0].is_as(&found["ann"].held));
+    let mut ann = Conn::new(options(tablet, &users[0])).await.unwrap();
+    for (sql, is_allowed) in [
+        ("SELECT * FROM shop.t", true),
+        ("DELETE FROM shop.t", false),
+        ("INSERT INTO shop.u VALUES (1)", true),
+        ("ALTER TABLE shop.u ADD j INT", true),
+        ("SELECT * FROM shop.v", false),
+        ("CREATE TABLE shop.`later``0` (i INT PRIMARY KEY)", false),
+    ] {
+        assert_eq!(may(&mut ann, sql).await, is_allowed, "{sql}");
+    }
 }
 
 /// Somebody with all rights has changed what is the agents' to keep, on a replica, whose binary log must not tell of it.
@@ -397,7 +441,7 @@ async fn tablets_of_the_first_version_get_users_too() {
             "SET GLOBAL super_read_only = ON",
         ])
         .await;
-    let users = wanted(&[("app", &[("*", "read,write"), ("shop", "ddl")])]);
+    let users = wanted(&[("app", &[("*", "admin"), ("shop", "ddl")])]);
     settle_all(&tablet, &users, &mut Prints::new()).await;
     let mut app = Conn::new(options(&tablet, &users[0])).await.unwrap();
     assert!(may(&mut app, "XA RECOVER").await);

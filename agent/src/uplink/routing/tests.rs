@@ -37,6 +37,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
             replicas: Vec::new(),
             candidate: None,
             knows_users: false,
+            has_keyspace_accounts: false,
             atomic_commits: Default::default(),
             lineage: 0,
         })],

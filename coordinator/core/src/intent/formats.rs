@@ -43,6 +43,22 @@ pub fn within_format(
             ));
         }
     }
+    if command
+        .changes
+        .iter()
+        .any(|it| grants_first_table(state, it))
+    {
+        // Its server would not know the user's new password, so the user could not log in there at all.
+        let mut tablets = health.tablets();
+        let old = tablets.find(|(alias, it)| {
+            state.tablets.contains_key(alias) && !it.report.has_keyspace_accounts
+        });
+        if let Some((alias, _)) = old {
+            return refuse(format!(
+                "the agent of {alias} is too old for rights on tables: upgrade all agents first"
+            ));
+        }
+    }
     for record in state
         .coordinators
         .values()
@@ -85,4 +101,13 @@ fn needs_large_commands(state: &State, command: &Command) -> bool {
         _ => false,
     };
     is_large(command, 0) || command.changes.iter().any(has_large_switch)
+}
+
+/// Whether it gives rights on a table to a user who has none.
+fn grants_first_table(state: &State, change: &Change) -> bool {
+    let Some(RecordValue::User(user)) = &change.value else {
+        return false;
+    };
+    let before = state.users.get(&user.name);
+    user.has_table_grants() && !before.is_some_and(|it| it.value.has_table_grants())
 }

@@ -49,22 +49,30 @@ fn check_format(state: &State) -> Result<(), Refusal> {
 }
 
 /// A keyspace that is misspelt would look like a right.
-fn check_places<'a>(
-    state: &State,
-    mut places: impl Iterator<Item = &'a Place>,
-) -> Result<(), Refusal> {
-    places.try_for_each(|place| match place {
-        Place::Keyspace(name) => known_keyspace(state, name).map(drop),
-        Place::Everywhere => Ok(()),
-    })
+fn check_places<'a>(state: &State, places: impl Iterator<Item = &'a Place>) -> Result<(), Refusal> {
+    let mut keyspaces = places.filter_map(Place::keyspace);
+    keyspaces.try_for_each(|name| known_keyspace(state, name).map(drop))
 }
 
 fn check_bounds(user: &User) -> Result<(), Refusal> {
     if user.grants.len() > GRANTS_MAX {
         return refuse(format!(
-            "user {} would have rights in more than {GRANTS_MAX} keyspaces: grant them in * instead",
+            "user {} would have rights in more than {GRANTS_MAX} keyspaces and tables: grant them in whole keyspaces, or in *",
             user.name
         ));
+    }
+    for (place, rights) in user.grants.iter().filter(|it| it.0.is_table()) {
+        if rights.admin {
+            return refuse(format!(
+                "admin cannot be granted on the table {place}: grant read,write,ddl there, or admin in its keyspace"
+            ));
+        }
+        if matches!(place, Place::Table(_, table) if table.to_lowercase().starts_with("_vitrail_"))
+        {
+            return refuse(format!(
+                "{place} is one of Vitrail's own tables: grant rights on the table that uses it"
+            ));
+        }
     }
     if user.connections_max == Some(0) {
         return refuse(

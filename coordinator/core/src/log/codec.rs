@@ -51,6 +51,7 @@ pub(crate) fn format_of(command: &Command) -> u32 {
             {
                 format::WORKFLOWS
             }
+            Some(RecordValue::User(user)) if user.has_table_grants() => format::TABLE_RIGHTS,
             _ if has_wide_name(change) => format::WIDE_NAMES,
             Some(RecordValue::ReplicaSet(set)) => of_replica_set(set),
             Some(RecordValue::User(user)) if user.is_streamer() => format::STREAMS,
@@ -74,7 +75,8 @@ pub(crate) fn has_wide_name(change: &Change) -> bool {
         (_, Some(RecordValue::User(user))) => user
             .grants
             .keys()
-            .any(|place| matches!(place, Place::Keyspace(name) if name.is_wide())),
+            .filter_map(Place::keyspace)
+            .any(|name| name.is_wide()),
         _ => false,
     }
 }

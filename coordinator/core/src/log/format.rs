@@ -48,6 +48,8 @@ pub const WORKFLOWS: u32 = 5;
 pub const REVOCATIONS: u32 = 6;
 /// A command may be as large as a whole vschema: part of the same format, taken with the first such command.
 pub const LARGE_COMMANDS: u32 = REVOCATIONS;
+/// Users have rights on single tables: the same, taken with the first such grant.
+pub const TABLE_RIGHTS: u32 = REVOCATIONS;
 /// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.

@@ -138,6 +138,8 @@ fn replica_set(
             _ => None,
         },
         knows_users: knows_users(sources, before, record),
+        has_keyspace_accounts: all_report(sources, record, |it| it.has_keyspace_accounts)
+            .unwrap_or_else(|| before.is_none_or(|it| it.has_keyspace_accounts)),
         lineage: lineage(sources.state, record),
         atomic_commits: atomic_commits(sources, None, record),
     }
@@ -176,12 +178,19 @@ fn knows_users(
     before: Option<&ReplicaSetRoute>,
     record: &ReplicaSet,
 ) -> bool {
+    all_report(sources, record, |it| it.knows_users)
+        .unwrap_or_else(|| before.is_none_or(|it| it.knows_users))
+}
+
+/// Whether the last report of each tablet of the set says so. `None`: no tablet has reported to this leader.
+fn all_report(
+    sources: Sources<'_>,
+    record: &ReplicaSet,
+    says: impl Fn(&vt_proto::report::Report) -> bool,
+) -> Option<bool> {
     let tablets = sources.members.of_set(&record.name);
-    let mut heard = tablets.filter_map(|alias| sources.health.get(alias));
-    match heard.next() {
-        None => before.is_none_or(|before| before.knows_users),
-        Some(first) => first.report.knows_users && heard.all(|tablet| tablet.report.knows_users),
-    }
+    let heard = tablets.filter_map(|alias| sources.health.get(alias));
+    heard.map(|it| says(&it.report)).reduce(|all, it| all && it)
 }
 
 /// Serving in `Stable` only, slowed until a switchover holds writes; and not while the guard says that the primary's mysqld is down, so that routers hold at once.
@@ -248,6 +257,7 @@ fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRoute>) -> Urge
         && old.primary == new.primary
         && old.candidate == new.candidate
         && old.knows_users == new.knows_users
+        && old.has_keyspace_accounts == new.has_keyspace_accounts
         && old.lineage == new.lineage
         && old.atomic_commits == new.atomic_commits
         && old.replicas.len() == new.replicas.len();

@@ -178,12 +178,17 @@ pub fn newest_handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover>
     all.split_off(all.len().saturating_sub(HANDOVERS_ROUTED_MAX))
 }
 
+/// The vschema that a sharding has before or after its switch. Empty: it has none.
+fn vschema_of(workflow: &Workflow, switched: bool) -> String {
+    let document = workflow.layout(switched).and_then(|(_, parts)| {
+        let parts = parts.iter().map(|it| (it.0.as_str(), it.1.as_str()));
+        vschema::sharded_document(parts.collect())
+    });
+    document.unwrap_or_default()
+}
+
 /// A workflow as the primary of a replica set gets it.
 pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> WorkflowOrder {
-    let document = |switched| {
-        let parts = workflow.layout(switched)?.1.iter();
-        vschema::sharded_document(parts.map(|it| (it.0.as_str(), it.1.as_str())).collect())
-    };
     let keyspace = &workflow.keyspace;
     let schemas = match workflow.layout(false) {
         Some((ranges, _)) => ranges.iter().map(|it| it.schema_name(keyspace)).collect(),
@@ -198,8 +203,8 @@ pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> Workfl
         workflow: Some(workflow.clone().into()),
         schemas,
         replica_set: set.to_string(),
-        vschema: document(true).unwrap_or_default(),
-        vschema_before: document(false).unwrap_or_default(),
+        vschema: vschema_of(workflow, true),
+        vschema_before: vschema_of(workflow, false),
     }
 }
 
@@ -239,6 +244,7 @@ pub fn routes(state: &State, keyspace: &KeyspaceName) -> Vec<WorkflowRoute> {
             holds_moving: switches && moves && !moves_all,
             moving_schemas,
             table_switches: None,
+            other_vschema: vschema_of(workflow, !workflow.switched),
             in_doubt: (other.is_some() || moves) && is_in_doubt(workflow),
             other_schemas: other
                 .iter()

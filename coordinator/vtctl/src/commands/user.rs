@@ -34,10 +34,12 @@ Rights:
           in * also see and kill other users' sessions
 
 Changes reach every router within a second, also for open sessions. The keyspace * means all keyspaces.
+KEYSPACE.TABLE means one table or view, in every shard; all rights but admin can be granted there.
 
 Examples:
   vtctl user create shop --grant read,write:commerce
   vtctl user grant report read '*'
+  vtctl user grant ann read commerce.orders
   vtctl user password shop --password-file secret
   vtctl user certificate shop CN=shop,O=Example";
 
@@ -55,7 +57,7 @@ pub enum Command {
     Create {
         /// The user name
         name: String,
-        /// Rights to grant, as in read,write:commerce or read:*; may be given several times
+        /// Rights to grant, as in read,write:commerce, read:commerce.orders or read:*; may be given several times
         #[arg(long, value_name = "RIGHTS:KEYSPACE", value_parser = grant)]
         grant: Vec<(Place, Rights)>,
         /// The maximum number of connections per router [default: no per-user limit]
@@ -82,7 +84,7 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Grant a user rights in a keyspace, or in * (all keyspaces)
+    /// Grant a user rights in a keyspace, on KEYSPACE.TABLE, or in * (all keyspaces)
     Grant {
         /// The user name
         name: String,
@@ -91,7 +93,7 @@ pub enum Command {
         #[command(flatten)]
         keyspace: KeyspaceArgument,
     },
-    /// Revoke a user's rights in a keyspace, or those that were granted in *
+    /// Revoke a user's rights in a keyspace or on KEYSPACE.TABLE, or those that were granted in *
     Revoke {
         /// The user name
         name: String,
@@ -130,7 +132,7 @@ pub enum Command {
 
 fn grant(text: &str) -> Result<(Place, Rights), String> {
     let (rights, place) = text
-        .rsplit_once(':')
+        .split_once(':')
         .ok_or("write rights and keyspace, as in read,write:commerce")?;
     let rights = rights
         .parse::<Rights>()

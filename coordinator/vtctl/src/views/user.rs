@@ -14,7 +14,7 @@ use crate::output::{list, or_dash, table};
 pub struct User {
     pub name: String,
     pub revision: u64,
-    /// Rights by keyspace, as in `read,write`; `*` is every keyspace.
+    /// Rights by keyspace, as in `read,write`; `*` is every keyspace, and `shop.orders` one table.
     pub grants: BTreeMap<String, String>,
     pub connections_max: Option<u32>,
     pub statements_per_second_max: Option<u32>,

@@ -55,6 +55,7 @@ fn bare_report() -> Report {
         mysql_version: None,
         committing: None,
         knows_users: false,
+        has_keyspace_accounts: false,
         atomic_commits: wire::AtomicCommits::Ready,
         not_copied: Vec::new(),
         lacks_rows: false,
@@ -145,6 +146,7 @@ fn full_report() -> Report {
         stop_asked: true,
         mysql_version: Some(80_403),
         knows_users: true,
+        has_keyspace_accounts: true,
         not_copied: vec!["a.b (CSV)".to_owned()],
         starved: true,
         ..report_with_lock_queue()

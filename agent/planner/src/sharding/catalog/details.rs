@@ -3,9 +3,14 @@
 //! rows.
 
 use vt_sql::{
-    LexOptions, Span, TokenKind,
+    LexOptions, Span, TokenKind, Traits, classify,
     cursor::{Cursor, Item},
     splice::{Splices, quoted},
+    syntax::{
+        Modes, NodeKind,
+        names::{Names, Source, gathers},
+        parse,
+    },
 };
 
 /// Queries run in this schema, so that SHOW CREATE VIEW writes each table with its own.
@@ -28,6 +33,8 @@ pub struct View {
     pub has_check_option: bool,
     /// ALGORITHM=TEMPTABLE
     pub is_read_only: bool,
+    /// Set if each of its rows is made of one row of this table of its keyspace. The shards' own views then add up to it.
+    pub only_table: Option<Vec<u8>>,
 }
 
 impl Details {
@@ -62,13 +69,40 @@ impl View {
             }
         }
         let whole = Span::new(query.first()?.span.start, query.last()?.span.end);
+        let query = splices.within(sql, whole).bytes;
         Some(View {
-            query: splices.within(sql, whole).bytes,
+            only_table: only_table(&query, keyspace),
+            query,
             renames_columns: items[..keyword].last()?.symbol == b')',
             has_check_option,
             is_read_only: items[..keyword].iter().any(|it| is_word(it, b"TEMPTABLE")),
         })
     }
+}
+
+fn only_table(query: &[u8], keyspace: &str) -> Option<Vec<u8>> {
+    let options = LexOptions::default();
+    let tree = parse(query, &options, Modes::default()).ok()?;
+    let names = Names::of(&tree, query, &());
+    let ([_], [table]) = (&names.blocks[..], &names.tables[..]) else {
+        return None;
+    };
+    let Source::Stored { schema, name } = table.source else {
+        return None;
+    };
+    let compares_rows = |node| {
+        matches!(
+            tree.kind(node),
+            NodeKind::Select { distinct: true, .. } | NodeKind::OrderBy | NodeKind::Having
+        )
+    };
+    let is_plain = *schema?.name_of(query) == *keyspace.as_bytes()
+        && !gathers(&tree, tree.root())
+        && !tree.descendants(tree.root()).any(compares_rows)
+        && !classify(query, &options)
+            .traits
+            .contains(Traits::STORED_FUNCTION);
+    is_plain.then(|| name.name_of(query).into_owned())
 }
 
 #[cfg(test)]
@@ -84,7 +118,25 @@ mod tests {
             renames_columns: true,
             has_check_option: true,
             is_read_only: false,
+            only_table: Some(b"b".to_vec()),
         };
         assert_eq!(View::read(shown, "s$_10", "s"), Some(expected));
+    }
+
+    #[test]
+    fn shards_cannot_answer_for_a_view_that_combines_rows() {
+        for query in [
+            "select count(0) from s.b",
+            "select distinct i from s.b",
+            "select i from s.b order by i",
+            "select i from s.b limit 1",
+            "select rank() over (order by i) from s.b",
+            "select i from s.b where i in (select i from s.b)",
+            "select i from s.b join s.c",
+            "select f(i) from s.b",
+            "select i from other.b",
+        ] {
+            assert_eq!(only_table(query.as_bytes(), "s"), None, "{query}");
+        }
     }
 }

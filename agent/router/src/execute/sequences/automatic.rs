@@ -104,7 +104,7 @@ impl CounterRow<'_> {
             );
             let rows = self
                 .account
-                .rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
+                .catalog_rows(&Part::new(set, NEUTRAL_SCHEMA.to_owned(), sql))
                 .await?;
             next = rows
                 .iter()
@@ -147,7 +147,9 @@ impl CounterRow<'_> {
         ]
         .join(&b' ');
         let part = Part::new(last.set, NEUTRAL_SCHEMA.to_owned(), sql);
-        Ok(self.account.run(&part).await?.0)
+        self.account
+            .change_table(&self.sequence.keyspace, &part)
+            .await
     }
 
     fn name(&self) -> String {

@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::splice::quoted;
 use vt_vschema::{Keyspace, TableName};
-use vt_wire::collation;
 use vt_wire::result_set::TextResult;
 
 use super::explicit::NO_SUCH_TABLE;
@@ -27,8 +25,9 @@ const BEGINNING: [&[u8]; 2] = [
     b"START TRANSACTION READ ONLY",
 ];
 
-/// The queries for one replica set.
+/// The queries for one keyspace on one replica set.
 struct Queries {
+    keyspace: String,
     target: Target,
     texts: Vec<Vec<u8>>,
 }
@@ -38,7 +37,7 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
     let is_meant = |name: TableName| {
         name.table.as_bytes() == sequence && name.keyspace.is_none_or(|it| it == keyspace)
     };
-    let mut all: BTreeMap<&ReplicaSetName, Queries> = BTreeMap::new();
+    let mut all: BTreeMap<(&str, &ReplicaSetName), Queries> = BTreeMap::new();
     for route in &snapshot.keyspaces {
         let Some(Ok(parsed)) = route.vschema.as_deref().map(Keyspace::parse) else {
             continue;
@@ -50,13 +49,16 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
                 continue;
             };
             for shard in &route.shards {
-                let of_set = all.entry(&shard.replica_set).or_insert_with(|| Queries {
-                    target: Target {
-                        replica_set: Rc::new(shard.replica_set.clone()),
-                        schema: shard.schema.as_str().into(),
-                    },
-                    texts: Vec::new(),
-                });
+                let of_set = all
+                    .entry((route.name.as_str(), &shard.replica_set))
+                    .or_insert_with(|| Queries {
+                        keyspace: route.name.to_string(),
+                        target: Target {
+                            replica_set: Rc::new(shard.replica_set.clone()),
+                            schema: shard.schema.as_str().into(),
+                        },
+                        texts: Vec::new(),
+                    });
                 of_set
                     .texts
                     .push(largest_in(&shard.schema, name, &used.column));
@@ -66,7 +68,7 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
     all.into_values().collect()
 }
 
-/// It has no row for a view, which could read anything with the routers' rights.
+/// It has no row for a view, whose definer could show any number there.
 fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
     let hex = |text: &str| -> String { text.bytes().map(|it| format!("{it:02x}")).collect() };
     let rest = format!(
@@ -95,10 +97,8 @@ impl Executor<'_> {
         let all = queries(&self.worker.topology.load(), keyspace, sequence);
         let mut largest = 0;
         for of_set in all {
-            // Without a user it logs in with the routers' account: keyspaces that the user may not read can share the sequence.
-            let mut state = State::new(self.state.id, Arc::clone(&self.state.process));
-            state.capabilities = self.state.capabilities;
-            state.set_collation(collation::OF_SERVER);
+            // Keyspaces that the user may not read can share the sequence.
+            let mut state = self.own_account().session_in(&of_set.keyspace)?;
             let found = self.largest_at(&mut state, &of_set).await;
             settle::release(self.worker, &mut state);
             largest = largest.max(found?);

@@ -244,6 +244,8 @@ impl Session {
                 after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
             return Err(refused(reason).into());
         }
+        // A workflow has all rights, so a right on the one table is not enough.
+        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), b"")?;
         self.executor().commit_before(sql).await?;
         let (id, warnings) = self
             .start_workflow(

@@ -1,8 +1,11 @@
 //! Vitess-compatible statements: SHOW for shards, tablets and the vschema, and VEXPLAIN PLAN, QUERIES and KEYS.
 
+use std::collections::BTreeSet;
+
 use vt_planner::vitess::{self, Command, Like, Rows, Vexplain};
 use vt_proto::routing::{RoutingSnapshot, ServingState};
 use vt_proto::topology::TabletKind;
+use vt_proto::user::Rights;
 use vt_vschema::{AlterVschemaError, Keyspace};
 use vt_wire::result_set::{Column, TextResult};
 
@@ -11,8 +14,10 @@ use crate::analysis::analyse;
 use crate::backend::{Failure, Target};
 use crate::error::RouterError;
 use crate::execute::ServerStatement;
+use crate::rights;
 use crate::session::{End, Session};
 use crate::state::Database;
+use crate::users::Known;
 
 type Cells = Vec<Option<Vec<u8>>>;
 
@@ -98,7 +103,12 @@ impl Session {
     }
 
     fn rows_of(&self, command: &Command) -> Result<Rows, RouterError> {
-        let snapshot = self.worker.topology.load();
+        let dropped = || RouterError::UserDropped(self.state.user.clone());
+        let user = self.known_user().ok_or_else(dropped)?;
+        let mut snapshot = RoutingSnapshot::clone(&self.worker.topology.load());
+        snapshot
+            .keyspaces
+            .retain(|it| rights::may_enter(user, it.name.as_str()));
         let own = || match &self.state.database {
             Some(Database::Keyspace { name, .. } | Database::Shard { keyspace: name, .. }) => {
                 Ok(name.clone())
@@ -117,18 +127,19 @@ impl Session {
                 rows(&["Target"], vec![vec![Some(target)]])
             }
             Command::Metadata(_) => rows(&["Key", "Value"], Vec::new()),
-            Command::VschemaTables => vitess::tables(&document(&snapshot, &own()?)),
+            Command::VschemaTables => vitess::tables(&document(&snapshot, user, &own()?)),
             Command::VschemaKeyspaces => {
-                let all = documents(&snapshot);
+                let all = documents(&snapshot, user);
                 vitess::keyspaces(all.iter().map(|(name, it)| (name.as_str(), it)))
             }
             Command::VschemaVindexes(None) => {
-                let all = documents(&snapshot);
+                let all = documents(&snapshot, user);
                 vitess::vindexes(all.iter().map(|(name, it)| (name.as_str(), it)))
             }
             Command::VschemaVindexes(Some(table)) => {
                 let keyspace = table.keyspace.clone().map_or_else(own, Ok)?;
-                let found = vitess::table_vindexes(&document(&snapshot, &keyspace), &table.table);
+                let found =
+                    vitess::table_vindexes(&document(&snapshot, user, &keyspace), &table.table);
                 found.ok_or_else(|| {
                     let table = table.table.clone();
                     RouterError::OverShards(vt_planner::sharding::Refusal::UnknownTable {
@@ -367,19 +378,29 @@ fn replication(snapshot: &RoutingSnapshot, like: Option<&Like>) -> Vec<Cells> {
     all
 }
 
-/// The vschema of a keyspace; empty where there is none.
-fn document(snapshot: &RoutingSnapshot, keyspace: &str) -> Keyspace {
+/// The vschema of a keyspace, as far as the user may see its tables; empty where there is none.
+fn document(snapshot: &RoutingSnapshot, user: &Known, keyspace: &str) -> Keyspace {
     let route = snapshot.keyspace(keyspace);
     let text = route.and_then(|it| it.vschema.as_deref());
     let parsed = text.and_then(|it| Keyspace::parse(it).ok());
-    parsed.map(|it| it.document).unwrap_or_default()
+    let mut document = parsed.map(|it| it.document).unwrap_or_default();
+    let all = document.tables.len();
+    document.tables.retain(|name, _| {
+        rights::tables::rights_on_any_spelling(user, keyspace, name) != Rights::NONE
+    });
+    if document.tables.len() < all {
+        let used = document.tables.values().flat_map(|it| &it.column_vindexes);
+        let used = BTreeSet::from_iter(used.map(|it| &it.name));
+        document.vindexes.retain(|name, _| used.contains(name));
+    }
+    document
 }
 
-fn documents(snapshot: &RoutingSnapshot) -> Vec<(String, Keyspace)> {
+fn documents(snapshot: &RoutingSnapshot, user: &Known) -> Vec<(String, Keyspace)> {
     let names = snapshot.keyspaces.iter().map(|it| it.name.to_string());
     names
         .map(|name| {
-            let document = document(snapshot, &name);
+            let document = document(snapshot, user, &name);
             (name, document)
         })
         .collect()

@@ -6,6 +6,7 @@ use vt_wire::Capabilities;
 use vt_wire::joiner::Joiner;
 use vt_wire::packet::put_packet;
 
+use super::xa::is_recover;
 use crate::analysis::Analysis;
 use crate::session::{End, Incoming, Session};
 
@@ -16,7 +17,8 @@ impl Session {
             .contains(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
             // An atomic commit needs its COMMIT as a statement of its own.
-            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || self.watches_one_of(sql))
+            && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || self.watches_one_of(sql)
+                || statements(sql, &self.state.lex).any(|it| is_recover(&it)))
     }
 
     /// The text is the last `length` bytes of the payload. As on a server, the first error ends it.

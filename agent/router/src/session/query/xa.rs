@@ -6,10 +6,8 @@ use vt_sql::{Kind, LexOptions, Lexer, Statement, Traits};
 use vt_wire::Reader;
 use vt_wire::packet::put_packet;
 
-use crate::backend::Request;
 use crate::backend::renamed::packets;
-use crate::backend::sink::Goal;
-use crate::observe::metrics::QueryKind;
+use crate::backend::{Request, internal, settle};
 use crate::session::{End, Session};
 
 pub(super) fn is_recover(statement: &Statement) -> bool {
@@ -30,21 +28,23 @@ pub(super) fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {
 }
 
 impl Session {
-    /// Runs XA RECOVER, and leaves Vitrail's own branches out.
+    /// Runs XA RECOVER, and leaves Vitrail's own branches out. Users' accounts cannot list them, so the router's does.
     pub(super) async fn recover_xa(
         &mut self,
         mut request: Request,
         mut sequence: u8,
-        kind: QueryKind,
     ) -> Result<(), End> {
-        let mut answer = Vec::new();
-        let done = self
-            .executor()
-            .run(&mut request, kind, Goal::Kept(&mut answer))
-            .await;
-        if let Err(failure) = done {
-            return self.answer_failure(failure, sequence).await;
-        }
+        let mut state = self.state.fork();
+        (state.user, state.account) = (String::new(), None);
+        // A session without a keyspace means the replica set of its connection.
+        request.target = request.target.or(self.state.lease_target());
+        let side = self.worker.side();
+        let done = internal::run(side, &mut state, &mut request).await;
+        settle::release(side, &mut state);
+        let answer = match done {
+            Ok(answer) => answer,
+            Err(failure) => return self.answer_failure(failure, sequence).await,
+        };
         let (format, mut out) = (FORMAT.to_string(), Vec::new());
         for (_, payload) in packets(&answer) {
             if Reader::new(payload).lenenc_bytes() != Ok(format.as_bytes()) {

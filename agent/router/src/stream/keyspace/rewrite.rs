@@ -9,6 +9,7 @@ use vt_wire::binlog::stream::{Event, rotation, without_checksum};
 use vt_wire::binlog::xa::with_length;
 use vt_wire::binlog::{EventHeader, EventType, MAGIC};
 
+use super::granted::GrantedTables;
 use super::recent::RecentRows;
 use crate::error::RouterError;
 use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
@@ -42,6 +43,7 @@ struct Transaction {
 pub struct Rewriter {
     keyspace: String,
     pub reference_tables: Vec<Vec<u8>>,
+    pub granted: GrantedTables,
     /// Set while the keyspace is on several replica sets.
     pub recent: Option<RecentRows>,
     /// The first format description of any source, and whether it announces checksums.
@@ -63,6 +65,7 @@ impl Rewriter {
         Self {
             keyspace: keyspace.to_owned(),
             reference_tables: Vec::new(),
+            granted: GrantedTables::default(),
             recent: None,
             format: None,
             server_id: 0,
@@ -76,6 +79,7 @@ impl Rewriter {
     pub fn lend_recent(&mut self) -> Self {
         Self {
             reference_tables: self.reference_tables.clone(),
+            granted: self.granted.clone(),
             recent: self.recent.take(),
             ..Self::new(&self.keyspace)
         }
@@ -188,6 +192,7 @@ impl Rewriter {
             return Ok(());
         };
         if table.starts_with(HIDDEN_PREFIX.as_bytes())
+            || !self.granted.has_table(table)
             || !is_first && self.reference_tables.iter().any(|it| it == table)
         {
             return Ok(());
@@ -260,13 +265,15 @@ RouterError::Stream(format!(
                 return Err(switched(self.open.gtid.as_ref()).into());
             }
             Some(Mark::Alter { schema, statement }) if schema.eq_ignore_ascii_case(name) => {
-                return Ok(Some(statement_event(event, name, &statement, sums)));
+                let is_granted = self.granted.has_statement(statement.as_bytes());
+                return Ok(is_granted.then(|| statement_event(event, name, &statement, sums)));
             }
             Some(_) => None,
             None => schemas
                 .iter()
                 .find(|it| self.is_first_shard(it) == Some(true)),
         };
+        let schema = schema.filter(|_| self.granted.has_statement(text));
         let Some(schema) =
             schema.filter(|_| find(text, format!("`{HIDDEN_PREFIX}").as_bytes()).is_none())
         else {

@@ -174,3 +174,20 @@ fn names_of_internal_accounts_are_refused() {
         assert_eq!(made.is_ok(), is_free, "{name}");
     }
 }
+
+#[test]
+fn rights_on_a_table_take_a_new_format() {
+    let mut state = state();
+    for (place, rights, words) in [
+        ("shop.orders", "admin", "admin cannot be granted"),
+        ("shop._vitrail_sequences", "write", "own tables"),
+        ("shpo.orders", "read", "shpo"),
+    ] {
+        let refused = create_user(&state, user(&[(place, rights)]), "1", NOW).unwrap_err();
+        assert!(refused.to_string().contains(words), "{refused}");
+    }
+    let made = create_user(&state, user(&[("shop.orders", "read")]), "1", NOW);
+    let needed = crate::log::codec::format_of(made.as_ref().unwrap());
+    assert_eq!(needed, format::TABLE_RIGHTS);
+    assert_eq!(done(&mut state, made), "user app may read in shop.orders");
+}

@@ -123,13 +123,22 @@ pub(super) fn lacking_rights(state: &State, keyspace: &KeyspaceName, moved: &Mov
     let Some(target) = &moved.to_keyspace else {
         return Vec::new();
     };
-    let users = state.users.values().map(|it| &it.value);
-    let lacking = users.filter(|it| {
-        !it.rights_in(target.as_str())
-            .allow(it.rights_in(keyspace.as_str()))
-    });
-    Vec::from_iter(lacking.map(|it| {
-        let (name, rights) = (&it.name, it.rights_in(keyspace.as_str()));
-        format!("user {name} could not use the tables after the switch: run `vtctl user grant {name} {rights} {target}`")
-    }))
+    let mut problems = Vec::new();
+    for user in state.users.values().map(|it| &it.value) {
+        let (name, whole) = (&user.name, user.rights_in(keyspace.as_str()));
+        let at_target = user.rights_in(target.as_str());
+        if !at_target.allow(whole) {
+            problems.push(format!("user {name} could not use the tables after the switch: run `vtctl user grant {name} {whole} {target}`"));
+        }
+        for (table, rights) in user.table_grants(keyspace.as_str()) {
+            let granted = user
+                .table_grants(target.as_str())
+                .filter(|it| it.0 == table);
+            let held = granted.fold(at_target, |all, it| all.with(it.1));
+            if moved.tables.iter().any(|it| it.eq_ignore_ascii_case(table)) && !held.allow(rights) {
+                problems.push(format!("user {name} could not use {table} after the switch: run `vtctl user grant {name} {rights} {target}.{table}`"));
+            }
+        }
+    }
+    problems
 }

@@ -189,7 +189,9 @@ fn value() -> impl Strategy<Value = RecordValue> {
 fn user() -> impl Strategy<Value = User> {
     let place = prop_oneof![
         Just(Place::Everywhere),
-        keyspace_name().prop_map(Place::Keyspace)
+        keyspace_name().prop_map(Place::Keyspace),
+        (keyspace_name(), "[a-z.]{1,8}")
+            .prop_map(|(keyspace, table)| Place::Table(keyspace, table))
     ];
     let rights = any::<[bool; 3]>().prop_map(|[write, ddl, admin]| Rights {
         read: true,

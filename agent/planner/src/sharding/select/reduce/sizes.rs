@@ -14,6 +14,8 @@ use crate::sharding::table::{RoutedTable, facts, keys};
 
 /// The guess for the rows that have one value of a column that is not unique.
 const ROWS_PER_KEY: u64 = 4;
+/// The guess for a view, high enough that join keys pass to it and not from it.
+const ROWS_OF_VIEW: u64 = 1_000_000;
 /// The guess for how many times a subquery reduces the rows.
 const SUBQUERY_SELECTIVITY: u64 = 10;
 
@@ -145,6 +147,10 @@ pub fn estimate<'a>(
 ) -> Result<(), Refusal> {
     let mut by_set: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
     for (index, table) in all.iter().enumerate() {
+        // A view that is left here hides its table from the user, so no server would explain it.
+        if table.is_view(statement) {
+            sizes[index].get_or_insert(Size::of(ROWS_OF_VIEW, Source::Guess));
+        }
         if let Some(shard) = table
             .shards
             .first()

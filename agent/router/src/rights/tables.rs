@@ -1,0 +1,148 @@
+//! Checks statements against rights on single tables. Pure.
+//!
+//! MySQL enforces these rights too. But the user's account can also reach lookup tables and sequences, and read what it
+//! may only write. And the router itself takes ids and reads definitions before any server sees the statement.
+
+mod uses;
+
+use vt_proto::user::{Rights, User};
+use vt_sql::ddl::NameCase;
+use vt_sql::{LexOptions, statements, syntax::Modes};
+use vt_wire::error_code;
+
+use self::uses::{Use, Uses, uses};
+use super::{INFORMATION_SCHEMA, check_information, denied, is_system, missing, needs};
+use crate::error::RouterError;
+use crate::state::Database;
+use crate::users::Needs;
+
+/// MySQL's ER_PARSE_ERROR.
+const SYNTAX_ERROR: u16 = 1064;
+
+/// A client's text in UTF-8, and how its session reads it.
+pub struct Text<'a> {
+    pub sql: &'a [u8],
+    pub options: &'a LexOptions,
+    pub modes: Modes,
+    pub database: Option<&'a Database>,
+    /// The keyspaces that it names.
+    pub named: &'a [String],
+    /// Whether the vschema of this keyspace has two tables of these names, which differ only in case.
+    pub are_distinct: &'a dyn Fn(&str, &str, &str) -> bool,
+}
+
+/// Decides anew about a text that needs this, and that [`super::check`] has refused with `refusal`.
+pub fn check(
+    user: &User,
+    needed: Needs,
+    text: &Text<'_>,
+    refusal: RouterError,
+) -> Result<(), RouterError> {
+    let mut found = Needs::NONE;
+    for statement in statements(text.sql, text.options) {
+        let needs = needs(&statement, text.sql);
+        found = found.with(needs);
+        if super::check(user, needs, text.database, text.named, text.sql).is_ok() {
+            continue;
+        }
+        if needs.everywhere {
+            return Err(refusal);
+        }
+        match uses(&statement, text.sql, (text.options, text.modes)) {
+            Uses::Tables(all) => all.iter().try_for_each(|it| check_use(user, it, text))?,
+            Uses::AnyTable(rights) => check_keyspaces(user, rights, text)?,
+            Uses::Keyspace => return Err(refusal),
+            Uses::Unknown(problem) => {
+                return Err(RouterError::OfServer {
+                    code: if matches!(problem, vt_sql::syntax::Problem::Expected(_)) {
+                        SYNTAX_ERROR
+                    } else {
+                        error_code::TABLE_ACCESS_DENIED
+                    },
+                    sql_state: *b"42000",
+                    message: format!(
+                        "vitrail: user '{}' has rights on single tables, and the router cannot tell which tables this statement uses: {problem}",
+                        user.name
+                    ),
+                });
+            }
+        }
+    }
+    // Statements of the router's own, such as ALTER VSCHEMA, need more than their text shows.
+    if found.with(needed) != found {
+        return Err(refusal);
+    }
+    Ok(())
+}
+
+/// What a user may do with one table. Case is ignored, because the servers may ignore it; if not, they refuse.
+fn rights_on(user: &User, keyspace: &str, table: &str, text: &Text<'_>) -> Rights {
+    let is_it = |granted: &str| {
+        granted == table
+            || NameCase::Insensitive.same(granted, table)
+                && !(text.are_distinct)(keyspace, granted, table)
+    };
+    let granted = user.table_grants(keyspace).filter(|it| is_it(it.0));
+    granted.fold(user.rights_in(keyspace), |all, it| all.with(it.1))
+}
+
+fn check_use(user: &User, used: &Use, text: &Text<'_>) -> Result<(), RouterError> {
+    // Without a keyspace the router finds the table by the vschemas, and checks the new text.
+    let Some(keyspace) = used
+        .keyspace
+        .as_deref()
+        .or(text.database.map(Database::name))
+    else {
+        return Ok(());
+    };
+    if keyspace.eq_ignore_ascii_case(INFORMATION_SCHEMA) {
+        return check_information(user, text.sql);
+    }
+    if is_system(keyspace) {
+        return Err(missing(user, "admin".to_owned(), "'*'"));
+    }
+    let held = rights_on(user, keyspace, &used.table, text);
+    if held.allow(used.needs) || used.is_source && held.write {
+        return Ok(());
+    }
+    let place = format!("{keyspace}.{}", used.table);
+    Err(missing(user, used.needs.without(held).to_string(), &place))
+}
+
+/// For a statement that names no table, or whose answer a server limits to the tables on which the account has privileges.
+fn check_keyspaces(user: &User, any_of: Rights, text: &Text<'_>) -> Result<(), RouterError> {
+    let named = text.named.iter().map(String::as_str);
+    for keyspace in text.database.map(Database::name).into_iter().chain(named) {
+        let held = user.rights_within(keyspace);
+        if keyspace.eq_ignore_ascii_case(INFORMATION_SCHEMA) {
+            check_information(user, text.sql)?;
+        } else if is_system(keyspace) || held == Rights::NONE {
+            return Err(denied(user, keyspace));
+        } else if !held.admin && any_of.without(held) == any_of {
+            return Err(missing(user, any_of.to_string(), keyspace));
+        }
+    }
+    Ok(())
+}
+
+/// What a user may do with a table of this name, in any case of its letters.
+#[must_use]
+pub fn rights_on_any_spelling(user: &User, keyspace: &str, table: &str) -> Rights {
+    let granted = user
+        .table_grants(keyspace)
+        .filter(|it| NameCase::Insensitive.same(it.0, table));
+    granted.fold(user.rights_in(keyspace), |all, it| all.with(it.1))
+}
+
+/// As SHOW GRANTS names them.
+pub(super) fn privileges(rights: Rights) -> String {
+    let words = [
+        (rights.read, "SELECT, SHOW VIEW"),
+        (rights.write, "INSERT, UPDATE, DELETE"),
+        (rights.ddl, "CREATE, DROP, ALTER, INDEX"),
+    ];
+    Vec::from_iter(words.iter().filter(|it| it.0).map(|it| it.1)).join(", ")
+}
+
+#[cfg(test)]
+mod tests;

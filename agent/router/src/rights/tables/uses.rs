@@ -1,0 +1,190 @@
+//! Finds the tables that a statement uses, and the rights that it needs on each. Pure.
+
+use vt_planner::catalogue::Changes;
+use vt_planner::vitess::Target;
+use vt_proto::user::Rights;
+use vt_sql::cursor::Cursor;
+use vt_sql::ddl::{Words, changed_tables};
+use vt_sql::keyword::Keyword;
+use vt_sql::syntax::names::{Names, Source};
+use vt_sql::syntax::{Modes, NodeKind, Problem, parse};
+use vt_sql::{Kind, LexOptions, Span, Statement, Traits};
+
+use crate::rights::has;
+use crate::users::Needs;
+
+const READ: Rights = Needs::READ.rights;
+const WRITE: Rights = Needs::WRITE.rights;
+const DDL: Rights = Needs::DDL.rights;
+
+pub(super) struct Use {
+    /// `None`: the session's.
+    pub keyspace: Option<String>,
+    pub table: String,
+    pub needs: Rights,
+    /// A write reads it. As in a whole keyspace, the right `write` is enough for that.
+    pub is_source: bool,
+}
+
+pub(super) enum Uses {
+    Tables(Vec<Use>),
+    /// It needs one of these rights on any table of its keyspaces.
+    AnyTable(Rights),
+    /// Rights on single tables are not enough.
+    Keyspace,
+    Unknown(Problem),
+}
+
+type Dialect<'a> = (&'a LexOptions, Modes);
+
+pub(super) fn uses(statement: &Statement, sql: &[u8], dialect: Dialect<'_>) -> Uses {
+    // The router cannot see which tables such a statement uses, or MySQL grants what it needs only on schemas.
+    let opaque = Traits::OPEN_VERSION_COMMENT
+        | Traits::UNCLEAR
+        | Traits::STORED_FUNCTION
+        | Traits::NEXT_VALUES
+        | Traits::TEMPORARY_TABLE;
+    if statement.traits.intersects(opaque) {
+        return Uses::Keyspace;
+    }
+    let (span, options) = (statement.span, dialect.0);
+    let items = Cursor::new(sql, 0, options).filter(|it| span.contains(it.span));
+    let items = Vec::from_iter(items);
+    let words = Words { sql, items: &items };
+    // The tokens alone, because the span may begin or end inside a version comment.
+    let text = |within: Span| {
+        let (mut text, mut end) = (Vec::new(), within.start);
+        for item in items.iter().filter(|it| within.contains(it.span)) {
+            text.extend((item.span.start > end).then_some(b' '));
+            text.extend(item.span.of(sql));
+            end = item.span.end;
+        }
+        text
+    };
+    let from = |at: usize| {
+        text(Span::new(
+            items.get(at).map_or(span.end, |it| it.span.start),
+            span.end,
+        ))
+    };
+    let as_query = |values: &[u8]| [b"SELECT ", values].concat();
+    let has_query = |at: usize| {
+        words.is(at, "SELECT") || at > 0 && words.symbol(at - 1) == b'(' && words.is(at, "TABLE")
+    };
+    let has_query = (0..items.len()).any(has_query);
+    let queries = match &statement.kind {
+        Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete => vec![from(0)],
+        Kind::Do => vec![as_query(&from(1))],
+        Kind::Set(assignments) => {
+            let values = assignments.iter().map(|it| text(it.value));
+            let reading = values.filter(|it| has(it, b"select") || has(it, b"table"));
+            reading.map(|it| as_query(&it)).collect()
+        }
+        Kind::Explain { .. } => {
+            let begins = |at: &usize| {
+                words.symbol(*at) == b'('
+                    || words.is_any(*at, "SELECT WITH INSERT REPLACE UPDATE DELETE TABLE VALUES")
+            };
+            match (1..items.len()).find(begins) {
+                Some(at) => vec![from(at)],
+                None => return Uses::AnyTable(READ.with(WRITE).with(DDL)),
+            }
+        }
+        Kind::Show(_) if !has_query && !words.is(1, "OPEN") => {
+            return Uses::AnyTable(READ.with(WRITE).with(DDL));
+        }
+        Kind::Xa => return Uses::AnyTable(WRITE),
+        Kind::LoadData { .. } if !has_query => return listed(&words, WRITE),
+        Kind::Maintenance => return listed(&words, DDL),
+        Kind::Ddl if !has_query => return of_definition(&words, &from(0), options),
+        _ => return Uses::Keyspace,
+    };
+    let mut all = Vec::new();
+    for query in queries {
+        match of_query(&query, dialect) {
+            Ok(found) => all.extend(found),
+            Err(problem) => return Uses::Unknown(problem),
+        }
+    }
+    Uses::Tables(all)
+}
+
+fn keyspace_of(qualifier: &[u8]) -> String {
+    Target::of_shards(qualifier).map_or_else(
+        || String::from_utf8_lossy(qualifier).into_owned(),
+        |it| it.keyspace,
+    )
+}
+
+fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Problem> {
+    let tree = parse(sql, options, modes).map_err(|it| it.problem)?;
+    let names = Names::of(&tree, sql, &());
+    let root = tree.root();
+    let writes = matches!(
+        tree.kind(root),
+        NodeKind::Insert { .. } | NodeKind::Update { .. } | NodeKind::Delete { .. }
+    );
+    let mut all = Vec::new();
+    for table in &names.tables {
+        let (schema, name) = match table.source {
+            Source::Stored { schema, name } => (schema, name),
+            Source::Unclear { name } => (None, name),
+            _ => continue,
+        };
+        // In an UPDATE of several tables, only MySQL knows the table of a column without a qualifier. It refuses what is left.
+        let needs = if table.changes {
+            WRITE
+        } else if !writes && !names.block(table.block).locks.is_empty() {
+            READ.with(WRITE)
+        } else {
+            READ
+        };
+        all.push(Use {
+            keyspace: schema.map(|it| keyspace_of(&it.name_of(sql))),
+            table: String::from_utf8_lossy(&name.name_of(sql)).into_owned(),
+            needs,
+            is_source: writes && !table.changes,
+        });
+    }
+    Ok(all)
+}
+
+/// The tables after the word TABLE, which are separated by commas.
+fn listed(words: &Words<'_>, needs: Rights) -> Uses {
+    let word = (0..words.items.len()).find(|at| words.is_any(*at, "TABLE TABLES"));
+    let (mut next, mut all) = (word.map(|it| it + 1), Vec::new());
+    while let Some(first) = next {
+        let last = words.table_name(first);
+        all.push(Use {
+            keyspace: (last > first).then(|| keyspace_of(&words.name(first))),
+            table: String::from_utf8_lossy(&words.name(last)).into_owned(),
+            needs,
+            is_source: false,
+        });
+        next = (words.symbol(last + 1) == b',').then_some(last + 2);
+    }
+    if all.is_empty() {
+        Uses::Keyspace
+    } else {
+        Uses::Tables(all)
+    }
+}
+
+/// DDL of tables and indexes. A new name changes the vschema, which belongs to the whole keyspace.
+fn of_definition(words: &Words<'_>, sql: &[u8], options: &LexOptions) -> Uses {
+    let tables = changed_tables(sql, options);
+    if !matches!(words.thing(), Keyword::Table | Keyword::Index)
+        || words.is(1, "VSCHEMA")
+        || tables.is_empty()
+        || !Changes::read(sql, options).renames.is_empty()
+    {
+        return Uses::Keyspace;
+    }
+    let used = tables.into_iter().map(|(keyspace, table)| Use {
+        keyspace,
+        table,
+        needs: DDL,
+        is_source: false,
+    });
+    Uses::Tables(used.collect())
+}

@@ -1,0 +1,90 @@
+//! Limits the log of a keyspace to the tables on which its reader has the right `stream`. Pure.
+
+use std::collections::BTreeSet;
+
+use vt_proto::user::User;
+use vt_sql::cursor::Cursor;
+use vt_sql::ddl::{NameCase, Words, changed_tables};
+use vt_sql::{LexOptions, keyword::Keyword};
+
+use crate::stream::may_stream;
+
+/// By default, all tables.
+#[derive(Clone, Default)]
+pub struct GrantedTables {
+    only: Option<BTreeSet<String>>,
+    name_case: NameCase,
+}
+
+impl GrantedTables {
+    pub fn of(user: &User, keyspace: &str, name_case: NameCase) -> Self {
+        let granted = user.table_grants(keyspace).filter(|it| it.1.stream);
+        let names = granted.map(|it| name_case.key(it.0));
+        Self {
+            only: (!may_stream(user, Some(keyspace))).then(|| names.collect()),
+            name_case,
+        }
+    }
+
+    pub fn has_table(&self, table: &[u8]) -> bool {
+        let key = || self.name_case.key(&String::from_utf8_lossy(table));
+        self.only.as_ref().is_none_or(|it| it.contains(&key()))
+    }
+
+    /// Whether the reader gets a statement: DDL of one of its tables, which it needs to decode their rows.
+    pub fn has_statement(&self, sql: &[u8]) -> bool {
+        if self.only.is_none() {
+            return true;
+        }
+        // In any other mode, no string can stand where a table does.
+        let options = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
+        let items = Vec::from_iter(Cursor::new(sql, 0, &options));
+        let words = Words { sql, items: &items };
+        // The other tables of CREATE and ALTER are the parents of foreign keys.
+        let subjects = if words.is_any(0, "DROP RENAME") {
+            usize::MAX
+        } else {
+            1
+        };
+        let mut tables = changed_tables(sql, &options).into_iter().take(subjects);
+        matches!(words.thing(), Keyword::Table | Keyword::Index)
+            && tables.any(|it| self.has_table(it.1.as_bytes()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_gets_the_rows_and_the_ddl_of_its_tables() {
+        let mut user = User::of_keyspace(&"shop".parse().unwrap());
+        let grant = (
+            "shop.Orders".parse().unwrap(),
+            "read,stream".parse().unwrap(),
+        );
+        user.grants.extend([grant]);
+        let granted = GrantedTables::of(&user, "shop", NameCase::Sensitive);
+        assert!(granted.has_table(b"Orders") && !granted.has_table(b"orders"));
+        assert!(GrantedTables::of(&user, "shop", NameCase::Insensitive).has_table(b"orders"));
+        for (sql, expected) in [
+            ("ALTER TABLE `shop$_80`.Orders ADD i INT", true),
+            (
+                "/* a note */ ALTER TABLE \"Orders\" ADD FOREIGN KEY (i) REFERENCES secret (i)",
+                true,
+            ),
+            ("CREATE INDEX i ON Orders (i)", true),
+            ("RENAME TABLE new TO Orders", true),
+            ("TRUNCATE Orders", true),
+            ("CREATE TABLE secret (i INT REFERENCES Orders (i))", false),
+            (
+                "CREATE TRIGGER t AFTER INSERT ON Orders FOR EACH ROW DELETE FROM secret",
+                false,
+            ),
+            ("CREATE VIEW v AS SELECT * FROM Orders", false),
+            ("INSERT INTO secret VALUES (1)", false),
+        ] {
+            assert_eq!(granted.has_statement(sql.as_bytes()), expected, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Tests of the privileges that accounts get, and of the statements that grant them.
+
+use vt_proto::user::PasswordHashes;
+
+use super::*;
+
+fn account(name: &str, grants: &[(&str, &str)]) -> Account {
+    let grants = grants.iter().map(|(place, rights)| {
+        let place: Place = place.parse().unwrap();
+        (place, rights.parse::<Rights>().unwrap())
+    });
+    let user = User {
+        name: name.parse().unwrap(),
+        password: PasswordHashes::HIDDEN,
+        grants: grants.collect(),
+        connections_max: None,
+        statements_per_second_max: None,
+        certificate: None,
+    };
+    let snapshot = RoutingSnapshot {
+        users: vec![Arc::new(user)],
+        ..RoutingSnapshot::default()
+    };
+    accounts(&snapshot, &[]).remove(0)
+}
+
+#[test]
+fn rights_are_added_first_and_taken_away_last() {
+    let reader = account("o'hara", &[("shop", "read")]);
+    let fresh = reader.grants(&Held::default());
+    assert_eq!(
+        fresh,
+        [
+            "GRANT SELECT, SHOW VIEW ON `shop`.* TO 'o\\'hara'@'%'",
+            "GRANT CREATE, SELECT ON `vitrail`.`commit_gate` TO 'o\\'hara'@'%'",
+            "REVOKE CREATE ON `vitrail`.`commit_gate` FROM 'o\\'hara'@'%'",
+        ]
+    );
+    let held = Held {
+        everywhere: reader.everywhere.clone(),
+        schemas: reader.schemas.clone(),
+        tables: reader.tables.clone(),
+        hides_monitoring: false,
+    };
+    assert!(reader.is_as(&held) && reader.grants(&held).is_empty());
+    let moved = account("o'hara", &[("*", "read"), ("other", "read")]);
+    assert_eq!(
+        moved.grants(&held),
+        [
+            "GRANT SELECT, SHOW VIEW ON *.* TO 'o\\'hara'@'%'",
+            "REVOKE SELECT, SHOW VIEW ON `mysql`.* FROM 'o\\'hara'@'%'",
+            "REVOKE SELECT, SHOW VIEW ON `sys`.* FROM 'o\\'hara'@'%'",
+            "REVOKE SELECT, SHOW VIEW ON `vitrail`.* FROM 'o\\'hara'@'%'",
+            "REVOKE SELECT ON `performance_schema`.* FROM 'o\\'hara'@'%'",
+            "GRANT SELECT, SHOW VIEW ON `other`.* TO 'o\\'hara'@'%'",
+            "REVOKE SELECT, SHOW VIEW ON `shop`.* FROM 'o\\'hara'@'%'",
+        ]
+    );
+    assert_ne!(reader.print(), moved.print());
+    assert_ne!(reader.password("secret"), moved.password("secret"));
+}
+
+#[test]
+fn the_agents_accounts_are_no_users() {
+    // In the order of a snapshot.
+    let names = [
+        "VT_admin",
+        "app",
+        "mysql.sys",
+        "vt_app",
+        "vt_clone",
+        "vt_job",
+        "vtr_z-1",
+        "vtx",
+    ];
+    let users = names.map(|name| {
+        let user = User {
+            name: name.parse().unwrap(),
+            password: PasswordHashes::HIDDEN,
+            grants: BTreeMap::new(),
+            connections_max: None,
+            statements_per_second_max: None,
+            certificate: None,
+        };
+        Arc::new(user)
+    });
+    let snapshot = RoutingSnapshot {
+        users: users.into(),
+        ..RoutingSnapshot::default()
+    };
+    let known: Vec<String> = accounts(&snapshot, &snapshot.users)
+        .into_iter()
+        .map(|it| it.name)
+        .collect();
+    assert_eq!(known, ["app", "vt_job", "vtx"]);
+}
