@@ -93,6 +93,7 @@ mod two_sets {
         a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
         a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
         a_switch_that_loses_changes_is_reported => async |it| movement(it, &["180"]).await,
+        a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203"]).await,
         commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,
