@@ -17,7 +17,7 @@ pub const FORMAT: &str = "vitrail-topology-1";
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
 /// The same where it has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The same where it has revocations.
+/// The same where it has revocations, or rights on tables.
 pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
@@ -285,7 +285,8 @@ impl Topology {
         {
             FORMAT_WITH_WORKFLOWS.clone_into(&mut topology.format);
         }
-        if !topology.revocations.is_empty() {
+        let mut places = topology.users.values().flat_map(|it| it.grants.keys());
+        if !topology.revocations.is_empty() || places.any(|it| it.contains('.')) {
             FORMAT_WITH_REVOCATIONS.clone_into(&mut topology.format);
         }
         topology

@@ -44,8 +44,9 @@ const METRICS: [(&str, &[&str]); 5] = [
         ],
     ),
 ];
-const SETTINGS: [&str; 6] = [
+const SETTINGS: [&str; 7] = [
     "agent/src/config.rs",
+    "agent/src/config/audit.rs",
     "agent/src/config/control.rs",
     "agent/src/config/credentials.rs",
     "agent/src/config/limits.rs",

@@ -188,6 +188,7 @@ pub fn snapshot(
     });
     RoutingSnapshot {
         users: Vec::new(),
+        revoked: Default::default(),
         cluster_id: "test".to_owned(),
         version: RoutingVersion {
             revision: Revision(revision),

@@ -11,7 +11,6 @@ use vt_vschema::Keyspace;
 
 use super::tables;
 use crate::{
-    commands::schema::read_input,
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::{KeyspaceArgument, with_file},
@@ -146,7 +145,7 @@ pub async fn check(arguments: Check, global: &Global) -> anyhow::Result<()> {
     let file = file.display().to_string();
     let refuse =
         |why: String| Failure::new(Kind::Usage, format!("{file}: {why}")).next(super::EXAMPLE);
-    let vschema = Keyspace::parse(&read_input(&file)?)
+    let vschema = Keyspace::parse(&super::read_text(&file)?)
         .map_err(|all| refuse(Vec::from_iter(all.iter().map(ToString::to_string)).join("; ")))?
         .document;
     if !vschema.sharded {
