@@ -152,7 +152,7 @@ def writing(session: Session) -> Iterator[None]:
 
 @scenario(204)
 def rights_on_tables_hold_through_workflows(stage: Stage) -> None:
-    cluster, keyspace = stage.cluster, stage.keyspace()
+    keyspace = stage.keyspace()
     stage.application(keyspace).run(*SCHEMA, *ROWS)
     ann = User(stage, f"read,write:{keyspace}.Orders", f"read:{keyspace}.customer")
     with writing(ann.connect(keyspace)):

@@ -83,7 +83,7 @@ def answer(session: Session, sql: str) -> str:
 
 def raw_answer(session: Session, *payloads: bytes) -> bytes:
     """Sends commands of the protocol, and returns all bytes up to the end of the connection."""
-    sock, received = session.connection._sock, b""  # noqa: SLF001 - the driver has no call for most commands
+    sock, received = session.connection._sock, b""  # The driver has no call for most commands.
     with suppress(OSError):
         sock.sendall(b"".join(struct.pack("<I", len(it)) + it for it in (*payloads, bytes([COM_QUIT]))))
         while part := sock.recv(1 << 16):
@@ -139,7 +139,7 @@ class Tenants:
 
     def check(self, name: str, seen: object) -> None:
         with self.cases.case(name):
-            expect(SECRET not in str(seen), f"the attacker sees {str(seen):.600}")
+            expect(SECRET not in str(seen), f"the attacker sees {seen!s:.600}")
 
     def statements(self) -> list[str]:
         names = (*self.theirs, f"{self.theirs[1]}$_80", f"{self.theirs[1]}:-80")
