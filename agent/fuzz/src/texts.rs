@@ -105,7 +105,11 @@ fn statements_cover(sql: &[u8], options: &LexOptions, found: &[Statement]) {
         if let Some(semicolon) = next {
             is_the_same_alone(&sql[..semicolon.span.end], from, options, statement);
         }
-        let behind = tokens.find(|token: &Token| !token.kind.is_trivia());
+        // A version comment that opens before the next statement belongs to that one.
+        let begins =
+            |token: &Token| token.kind == TokenKind::VersionCommentOpen || !token.kind.is_trivia();
+        let has_more = tokens.clone().any(|token| !token.kind.is_trivia());
+        let behind = tokens.find(begins).filter(|_| has_more);
         assert_eq!(statement.rest, behind.map(|token| token.span.start));
         assert_eq!(statement.rest.is_some(), index + 1 < found.len());
         from = statement.rest.unwrap_or(sql.len());
