@@ -78,9 +78,7 @@ const PORT_LOOK_PAUSE: Duration = Duration::from_millis(20);
 pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     prepare_directory(&config.data_dir)?;
     let _lock = take_lock(&config.data_dir)?;
-    if let Some(section) = &config.router {
-        refuse_taken(section.listen).await?;
-    }
+    check_router_port(&config).await?;
     let cancel = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
@@ -149,6 +147,13 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     announce(&started);
     wait_for_signal().await?;
     stop(router, cancel, tasks).await;
+    Ok(())
+}
+
+async fn check_router_port(config: &Config) -> anyhow::Result<()> {
+    if let Some(section) = &config.router {
+        refuse_taken(section.listen).await?;
+    }
     Ok(())
 }
 

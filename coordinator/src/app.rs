@@ -104,8 +104,7 @@ impl App {
         })
     }
 
-    /// Serves until `stop`, or until a part fails.
-    pub async fn serve(self, stop: CancellationToken) -> anyhow::Result<()> {
+    fn log_start(&self) {
         info!(
             member = self.config.member_id,
             grpc = %self.config.listen,
@@ -113,6 +112,11 @@ impl App {
             version = env!("CARGO_PKG_VERSION"),
             "coordinator starts"
         );
+    }
+
+    /// Serves until `stop`, or until a part fails.
+    pub async fn serve(self, stop: CancellationToken) -> anyhow::Result<()> {
+        self.log_start();
         let identity = self.storage.identity();
         let me = introduction(&self.config, &identity.directory_id);
         let group = watch::Sender::new(identity.cluster_id.clone());
@@ -136,11 +140,8 @@ impl App {
         let _revocations = revoked.clone().map(|it| {
             AbortOnDropHandle::new(tokio::spawn(follow_revocations(self.handle.clone(), it)))
         });
-        let certificates = Certificates::service(
-            self.handle.clone(),
-            self.tls.clone(),
-            self.incoming.holders(),
-        );
+        let holders = self.incoming.holders();
+        let certificates = Certificates::service(self.handle.clone(), self.tls.clone(), holders);
         let (on_call, _keepers) = OnCall::start(
             self.handle.clone(),
             Board::new(stores.clone(), self.tls),
@@ -154,12 +155,8 @@ impl App {
             console.add_services(routes.add_service(raft.service()).add_service(certificates));
         // A member without a group has no list yet, and must be reachable to get one.
         let stored_list = revoked.filter(|_| group.borrow().is_some());
-        let grpc = spawn(serve_grpc(
-            self.incoming,
-            routes,
-            stored_list,
-            stop_servers.clone(),
-        ));
+        let grpc = serve_grpc(self.incoming, routes, stored_list, stop_servers.clone());
+        let grpc = spawn(grpc);
         let beginning = Beginning {
             alone: restore::alone(&self.config, &me.directory_id),
             me,

@@ -472,9 +472,8 @@ impl RouterError {
             Self::Commit(error) => error.code(),
             Self::Deadlock => DEADLOCK,
             Self::VexplainElsewhere | Self::VexplainUnknown => error_code::NOT_SUPPORTED_YET,
-            Self::NoKeyspace
-            | Self::ModeInTransaction
-            | Self::SecondWriter { .. }
+            Self::NoKeyspace | Self::ModeInTransaction => error_code::NOT_SUPPORTED_YET,
+            Self::SecondWriter { .. }
             | Self::Unroutable(_)
             | Self::TypesTooLong(_)
             | Self::NotAmongSeveral

@@ -98,7 +98,7 @@ impl Asker {
         let mut call = Call::new(self.peer.clone(), method);
         call.user = user;
         call.note(String::new(), format!("{subject:.200}"));
-        audited(call, serving).await
+        Box::pin(audited(call, serving)).await
     }
 
     async fn serve(

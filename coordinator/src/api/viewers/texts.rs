@@ -52,6 +52,76 @@ pub fn finding(finding: &Finding) -> Finding {
     }
 }
 
+/// Their messages quote no row and name no SQL user.
+const HARMLESS_EVENTS: &[EventKind] = &[
+    EventKind::AckerAdded,
+    EventKind::AckerRemoved,
+    EventKind::AckerSilent,
+    EventKind::ArchiveForked,
+    EventKind::ArchiveGap,
+    EventKind::ArchiveMoved,
+    EventKind::BackupAsked,
+    EventKind::BackupBegun,
+    EventKind::BackupChanged,
+    EventKind::BackupDeleted,
+    EventKind::BackupExpired,
+    EventKind::BackupFound,
+    EventKind::BackupRules,
+    EventKind::BackupStored,
+    EventKind::BackupVerified,
+    EventKind::CoordinatorAdded,
+    EventKind::CoordinatorJoined,
+    EventKind::CoordinatorLeads,
+    EventKind::CoordinatorLeaving,
+    EventKind::CoordinatorMembership,
+    EventKind::CoordinatorMoved,
+    EventKind::CoordinatorRemoved,
+    EventKind::CoordinatorReplaced,
+    EventKind::CoordinatorRestored,
+    EventKind::DurabilityAsked,
+    EventKind::DurabilityKept,
+    EventKind::DurabilityOrdered,
+    EventKind::DurabilityRaised,
+    EventKind::FailoverForm,
+    EventKind::FailoverFreeDonor,
+    EventKind::FailoverOpen,
+    EventKind::FailoverRaise,
+    EventKind::FailoverReveal,
+    EventKind::FollowAsked,
+    EventKind::FollowBegun,
+    EventKind::FollowForgotten,
+    EventKind::FollowOpened,
+    EventKind::HoldBegun,
+    EventKind::HoldEnded,
+    EventKind::KeyspaceChanged,
+    EventKind::LostForget,
+    EventKind::LostKept,
+    EventKind::ReplicaReadmitted,
+    EventKind::ReplicaSetDeleted,
+    EventKind::RestoreAsked,
+    EventKind::RestoreBegun,
+    EventKind::RestoreDone,
+    EventKind::RestoreInstalling,
+    EventKind::SchemaAsked,
+    EventKind::SchemaDone,
+    EventKind::StoreAdded,
+    EventKind::StoreRemoved,
+    EventKind::SwitchoverAsked,
+    EventKind::SwitchoverEstablish,
+    EventKind::SwitchoverHold,
+    EventKind::TablesNotCopied,
+    EventKind::TabletChanged,
+    EventKind::TabletDeleted,
+    EventKind::TabletDrained,
+    EventKind::TabletRefused,
+    EventKind::TabletRegistered,
+    EventKind::TabletUndrained,
+    EventKind::VschemaRulesApplied,
+    EventKind::WorkflowFinished,
+    EventKind::WorkflowStarted,
+    EventKind::WorkflowSwitched,
+];
+
 /// Events of earlier releases are stored too, so a rule must hold for every wording that a kind has ever had.
 fn event_message(event: &AuditEvent) -> Option<String> {
     use EventKind::*;
@@ -60,72 +130,7 @@ fn event_message(event: &AuditEvent) -> Option<String> {
         return Some(message.clone());
     }
     match EventKind::ALL.iter().find(|it| event.kind == **it)? {
-        AckerAdded
-        | AckerRemoved
-        | AckerSilent
-        | ArchiveForked
-        | ArchiveGap
-        | ArchiveMoved
-        | BackupAsked
-        | BackupBegun
-        | BackupChanged
-        | BackupDeleted
-        | BackupExpired
-        | BackupFound
-        | BackupRules
-        | BackupStored
-        | BackupVerified
-        | CoordinatorAdded
-        | CoordinatorJoined
-        | CoordinatorLeads
-        | CoordinatorLeaving
-        | CoordinatorMembership
-        | CoordinatorMoved
-        | CoordinatorRemoved
-        | CoordinatorReplaced
-        | CoordinatorRestored
-        | DurabilityAsked
-        | DurabilityKept
-        | DurabilityOrdered
-        | DurabilityRaised
-        | FailoverForm
-        | FailoverFreeDonor
-        | FailoverOpen
-        | FailoverRaise
-        | FailoverReveal
-        | FollowAsked
-        | FollowBegun
-        | FollowForgotten
-        | FollowOpened
-        | HoldBegun
-        | HoldEnded
-        | KeyspaceChanged
-        | LostForget
-        | LostKept
-        | ReplicaReadmitted
-        | ReplicaSetDeleted
-        | RestoreAsked
-        | RestoreBegun
-        | RestoreDone
-        | RestoreInstalling
-        | SchemaAsked
-        | SchemaDone
-        | StoreAdded
-        | StoreRemoved
-        | SwitchoverAsked
-        | SwitchoverEstablish
-        | SwitchoverHold
-        | TablesNotCopied
-        | TabletChanged
-        | TabletDeleted
-        | TabletDrained
-        | TabletRefused
-        | TabletRegistered
-        | TabletUndrained
-        | VschemaRulesApplied
-        | WorkflowFinished
-        | WorkflowStarted
-        | WorkflowSwitched => Some(message.clone()),
+        kind if HARMLESS_EVENTS.contains(kind) => Some(message.clone()),
         AckerKept
         | AckerLost
         | BackupDamaged

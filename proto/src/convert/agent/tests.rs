@@ -146,7 +146,6 @@ fn full_report() -> Report {
         stop_asked: true,
         mysql_version: Some(80_403),
         knows_users: true,
-        has_keyspace_accounts: true,
         not_copied: vec!["a.b (CSV)".to_owned()],
         starved: true,
         ..report_with_lock_queue()
@@ -168,6 +167,7 @@ fn report_with_lock_queue() -> Report {
     };
     Report {
         lock_queue: Some(Box::new(queue)),
+        has_keyspace_accounts: true,
         ..bare_report()
     }
 }

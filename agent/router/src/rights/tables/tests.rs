@@ -71,83 +71,86 @@ fn granted_tables_can_be_used() {
     }
 }
 
+/// Statements, and words of their refusals.
+const REFUSED: &[(&str, &str)] = &[
+    ("SELECT * FROM secret", "read in shop.secret"),
+    ("TABLE secret", "read in shop.secret"),
+    ("SELECT * FROM ORDERS", "read in shop.ORDERS"),
+    ("SELECT * FROM inbox", "read in shop.inbox"),
+    (
+        "SELECT (SELECT 1 FROM secret) FROM orders",
+        "read in shop.secret",
+    ),
+    (
+        "SELECT 1 FROM orders /*!50000 , secret */",
+        "read in shop.secret",
+    ),
+    ("SELECT * FROM other.orders", "read in other.orders"),
+    ("SELECT * FROM mysql.user", "admin"),
+    (
+        "SELECT * FROM orders, information_schema.processlist",
+        "admin",
+    ),
+    ("SELECT * FROM orders FOR UPDATE", "write in shop.orders"),
+    ("SELECT f(id) FROM orders", "in shop;"),
+    ("SELECT * FROM orders WHERE", "cannot tell which tables"),
+    ("INSERT INTO orders VALUES (1)", "write in shop.orders"),
+    (
+        "INSERT INTO notes SELECT * FROM secret",
+        "read in shop.secret",
+    ),
+    (
+        "UPDATE notes n, orders o SET o.total = 0",
+        "write in shop.orders",
+    ),
+    (
+        "DELETE o FROM notes n JOIN orders o",
+        "write in shop.orders",
+    ),
+    (
+        "LOAD DATA LOCAL INFILE 'f' INTO TABLE orders",
+        "write in shop.orders",
+    ),
+    (
+        "LOAD DATA LOCAL INFILE 'f' INTO TABLE inbox SET a = (SELECT 1 FROM secret)",
+        "in shop;",
+    ),
+    ("SET @a = 1, @b = (TABLE secret)", "read in shop.secret"),
+    ("DO EXISTS (SELECT 1 FROM secret)", "read in shop.secret"),
+    (
+        "EXPLAIN ANALYZE SELECT * FROM secret",
+        "read in shop.secret",
+    ),
+    ("SHOW TABLES WHERE EXISTS (TABLE secret)", "in shop;"),
+    ("SHOW TABLES FROM other", "Access denied"),
+    ("HANDLER secret OPEN", "in shop;"),
+    ("CALL p()", "in shop;"),
+    ("PREPARE s FROM 'SELECT 1'", "in shop;"),
+    ("LOCK TABLES notes WRITE", "in shop;"),
+    ("CREATE TEMPORARY TABLE notes (i INT)", "in shop;"),
+    ("ALTER TABLE notes ADD i INT", "ddl in shop.notes"),
+    ("DROP TABLE draft, notes", "ddl in shop.notes"),
+    ("CHECKSUM TABLE draft, secret", "in shop.secret"),
+    (
+        "ALTER TABLE draft EXCHANGE PARTITION p WITH TABLE secret",
+        "ddl in shop.secret",
+    ),
+    ("ALTER TABLE draft RENAME TO other", "in shop;"),
+    ("CREATE TABLE draft SELECT * FROM secret", "in shop;"),
+    ("CREATE VIEW draft AS SELECT 1", "in shop;"),
+    (
+        "CREATE TRIGGER t BEFORE INSERT ON draft FOR EACH ROW DO 1",
+        "in shop;",
+    ),
+    (
+        "SELECT * FROM orders; SELECT * FROM secret",
+        "read in shop.secret",
+    ),
+];
+
 #[test]
 fn other_tables_and_other_rights_are_refused() {
-    for (sql, words) in [
-        ("SELECT * FROM secret", "read in shop.secret"),
-        ("TABLE secret", "read in shop.secret"),
-        ("SELECT * FROM ORDERS", "read in shop.ORDERS"),
-        ("SELECT * FROM inbox", "read in shop.inbox"),
-        (
-            "SELECT (SELECT 1 FROM secret) FROM orders",
-            "read in shop.secret",
-        ),
-        (
-            "SELECT 1 FROM orders /*!50000 , secret */",
-            "read in shop.secret",
-        ),
-        ("SELECT * FROM other.orders", "read in other.orders"),
-        ("SELECT * FROM mysql.user", "admin"),
-        (
-            "SELECT * FROM orders, information_schema.processlist",
-            "admin",
-        ),
-        ("SELECT * FROM orders FOR UPDATE", "write in shop.orders"),
-        ("SELECT f(id) FROM orders", "in shop;"),
-        ("SELECT * FROM orders WHERE", "cannot tell which tables"),
-        ("INSERT INTO orders VALUES (1)", "write in shop.orders"),
-        (
-            "INSERT INTO notes SELECT * FROM secret",
-            "read in shop.secret",
-        ),
-        (
-            "UPDATE notes n, orders o SET o.total = 0",
-            "write in shop.orders",
-        ),
-        (
-            "DELETE o FROM notes n JOIN orders o",
-            "write in shop.orders",
-        ),
-        (
-            "LOAD DATA LOCAL INFILE 'f' INTO TABLE orders",
-            "write in shop.orders",
-        ),
-        (
-            "LOAD DATA LOCAL INFILE 'f' INTO TABLE inbox SET a = (SELECT 1 FROM secret)",
-            "in shop;",
-        ),
-        ("SET @a = 1, @b = (TABLE secret)", "read in shop.secret"),
-        ("DO EXISTS (SELECT 1 FROM secret)", "read in shop.secret"),
-        (
-            "EXPLAIN ANALYZE SELECT * FROM secret",
-            "read in shop.secret",
-        ),
-        ("SHOW TABLES WHERE EXISTS (TABLE secret)", "in shop;"),
-        ("SHOW TABLES FROM other", "Access denied"),
-        ("HANDLER secret OPEN", "in shop;"),
-        ("CALL p()", "in shop;"),
-        ("PREPARE s FROM 'SELECT 1'", "in shop;"),
-        ("LOCK TABLES notes WRITE", "in shop;"),
-        ("CREATE TEMPORARY TABLE notes (i INT)", "in shop;"),
-        ("ALTER TABLE notes ADD i INT", "ddl in shop.notes"),
-        ("DROP TABLE draft, notes", "ddl in shop.notes"),
-        ("CHECKSUM TABLE draft, secret", "in shop.secret"),
-        (
-            "ALTER TABLE draft EXCHANGE PARTITION p WITH TABLE secret",
-            "ddl in shop.secret",
-        ),
-        ("ALTER TABLE draft RENAME TO other", "in shop;"),
-        ("CREATE TABLE draft SELECT * FROM secret", "in shop;"),
-        ("CREATE VIEW draft AS SELECT 1", "in shop;"),
-        (
-            "CREATE TRIGGER t BEFORE INSERT ON draft FOR EACH ROW DO 1",
-            "in shop;",
-        ),
-        (
-            "SELECT * FROM orders; SELECT * FROM secret",
-            "read in shop.secret",
-        ),
-    ] {
+    for (sql, words) in REFUSED {
         let found = refusal(&ann(), sql);
         assert!(found.contains(words), "{sql}: {found}");
     }
