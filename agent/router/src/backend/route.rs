@@ -22,6 +22,7 @@ use crate::error::RouterError;
 use crate::pool::inner::{Login, PoolKey, Purpose};
 use crate::pool::place::Place;
 use crate::state::{Database, Role, State};
+use crate::users::Known;
 
 /// Places that a session remembers for its plans.
 const AIMED_MAX: usize = 16;
@@ -96,12 +97,7 @@ pub fn resolve(
     if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {
         return Resolution::Refuse(RouterError::UserReserved(state.user.clone()));
     }
-    let login = match &state.keyspace_account {
-        Some(account) => set
-            .has_keyspace_accounts
-            .then(|| Login::of_account(account)),
-        None => user.filter(|_| set.knows_users).and_then(Login::of),
-    };
+    let login = login_at(set, state, user);
     let is_of_file = state.is_of_file(&snapshot);
     let key = |server: Server| PoolKey {
         login: login
@@ -134,6 +130,16 @@ pub fn resolve(
     });
     remember(state, request, &place);
     Resolution::Ready(place)
+}
+
+/// `None`: the routers' own account, because the set's agents are too old to create the other one, or no user asks.
+fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<Known>>) -> Option<Login> {
+    match &state.keyspace_account {
+        Some(account) => set
+            .has_keyspace_accounts
+            .then(|| Login::of_account(account)),
+        None => user.filter(|_| set.knows_users).and_then(Login::of),
+    }
 }
 
 /// The keyspace whose share of the pool a statement uses: the first that it names, else that of its schema.
