@@ -1,6 +1,7 @@
 //! Prepares a table's definition for creating a copy of the table on another server.
 
 use vt_client::{Connection, QUERY_TIME_MAX};
+use vt_sql::base_table::NOT_A_VIEW;
 use vt_sql::value::hex;
 
 use crate::{
@@ -61,7 +62,9 @@ async fn members(server: &mut Connection, table: &Table, column: &Column) -> Res
             .map(|it| format!("({})", 1_u64 << it))
             .collect(),
     };
-    let create = format!("CREATE TEMPORARY TABLE {probe} SELECT {name} AS m FROM {table} LIMIT 0");
+    let create = format!(
+        "CREATE TEMPORARY TABLE {probe} SELECT {name} AS m FROM {table} {NOT_A_VIEW} LIMIT 0"
+    );
     server.run(&create).await?;
     server
         .run(&format!("INSERT INTO {probe} VALUES {}", numbers.join(",")))

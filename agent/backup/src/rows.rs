@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use vt_client::{Connection, QUERY_TIME_MAX, within};
+use vt_sql::base_table::NOT_A_VIEW;
 use vt_sql::value::{Form, Value, string};
 use vt_store::Progress;
 
@@ -60,7 +61,7 @@ impl RowCopy {
         let limit = target
             .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
             .await?;
-        let select = format!("SELECT {} FROM {from}", list.join(", "));
+        let select = format!("SELECT {} FROM {from} {NOT_A_VIEW}", list.join(", "));
         within(STEP_TIME_MAX, source.begin_query(select.as_bytes())).await?;
         Ok(Self {
             from: from.clone(),

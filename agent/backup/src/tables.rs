@@ -4,6 +4,7 @@
 use std::fmt;
 
 use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX};
+use vt_sql::base_table::NOT_A_VIEW;
 
 use crate::{
     error::{BackupError, Result},
@@ -110,7 +111,7 @@ impl Table {
             .map(|column| format!(", IFNULL(CRC32(CAST({} AS BINARY)), -1)", column.exact()))
             .collect();
         let sql = format!(
-            "SELECT COUNT(*), IFNULL(SUM(CRC32(CONCAT_WS(',', ''{values}))), 0) FROM {self}"
+            "SELECT COUNT(*), IFNULL(SUM(CRC32(CONCAT_WS(',', ''{values}))), 0) FROM {self} {NOT_A_VIEW}"
         );
         let [rows, sum] = server
             .texts(&sql, SCAN_TIME_MAX)
@@ -126,7 +127,10 @@ impl Table {
     /// A server starts even if the file of a table is missing.
     pub async fn require_readable(&self, server: &mut Connection) -> Result<()> {
         match server
-            .query(&format!("SELECT 1 FROM {self} LIMIT 1"), SCAN_TIME_MAX)
+            .query(
+                &format!("SELECT 1 FROM {self} {NOT_A_VIEW} LIMIT 1"),
+                SCAN_TIME_MAX,
+            )
             .await
         {
             Err(ConnectionError::Refused { message, .. }) => Err(self.finding(message)),

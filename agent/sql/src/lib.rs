@@ -49,6 +49,7 @@
 //! ([`LexOptions::with_sql_mode`]) and, if all servers run the same version, that version. All three must be part of
 //! every cache key.
 
+pub mod base_table;
 pub mod builtin;
 mod change;
 mod classify;
@@ -81,7 +82,7 @@ pub use options::{ClientCharset, LexOptions};
 pub use plan::{Access, Plan, Transaction, is_of_router};
 pub use statement::{Assignment, Begin, Completion, Flush, Kill, Kind, Scope, Show, Statement};
 pub use summary::summarize;
-pub use token::{Span, Token, TokenKind, string_value, unquote};
+pub use token::{Span, Token, TokenKind, digits_value, string_value, unquote};
 pub use trace::{TRACEPARENT_LENGTH, TraceParent, find_traceparent};
 pub use traits::Traits;
 pub use unsupported::Unsupported;

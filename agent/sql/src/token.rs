@@ -90,6 +90,17 @@ pub fn string_value<'a>(text: &'a [u8], options: &LexOptions) -> Cow<'a, [u8]> {
     Cow::Owned(value)
 }
 
+/// The bytes of `x'4142'`, `0x4142`, `b'101'` and `0b101`.
+pub fn digits_value(text: &[u8]) -> Option<Vec<u8>> {
+    let (radix, per_byte, digits) = match text {
+        [b'0', b'x', digits @ ..] | [b'x' | b'X', b'\'', digits @ .., b'\''] => (16, 2, digits),
+        [b'0', b'b', digits @ ..] | [b'b' | b'B', b'\'', digits @ .., b'\''] => (2, 8, digits),
+        _ => return None,
+    };
+    let byte = |digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok();
+    digits.rchunks(per_byte).rev().map(byte).collect()
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TokenKind {
     Whitespace,

@@ -6,6 +6,7 @@ use vt_proto::{
     wire::{SwitchVerification as Verification, WorkflowInput, WorkflowReport},
     workflow::{Phase, UNVERIFIED},
 };
+use vt_sql::base_table::is_view_error;
 use vt_wire::Malformed;
 
 pub type Result<T> = std::result::Result<T, Error>;
@@ -81,6 +82,11 @@ impl From<ConnectionError> for Error {
             } => Self::Stop(format!(
                 "the binary log no longer has the changes that the copy needs: cancel or complete the workflow. MySQL says: {message}"
             )),
+            ConnectionError::Refused { code, message } if is_view_error(code, &message) => {
+                Self::Stop(format!(
+                    "a table has been replaced by a view: cancel the workflow, or put the table back. MySQL says: {message}"
+                ))
+            }
             ConnectionError::Refused { code, message } => Self::Server { code, message },
             other => Self::Temporary(format!("mysqld: {other}")),
         }

@@ -13,6 +13,7 @@ use vt_proto::{
     wire::WorkflowStep as Step,
     workflow::{Mark, Pace},
 };
+use vt_sql::base_table::hold_tables;
 use vt_store::Progress;
 
 use super::{
@@ -208,11 +209,17 @@ impl Copier<'_, '_> {
         Ok(original == copied)
     }
 
+    async fn begin_writing(&mut self, copy: &Table) -> Result<()> {
+        self.control.begin().await?;
+        let hold = hold_tables([copy]);
+        self.control.session.run(&hold).await.map(drop)
+    }
+
     /// TRUNCATE would also reset the AUTO_INCREMENT counter.
     async fn empty(&mut self, copy: &Table) -> Result<bool> {
         let sql = format!("DELETE FROM {copy} LIMIT {DELETED_ROWS_MAX}");
         while self.wait_for_turn().await? {
-            self.control.begin().await?;
+            self.begin_writing(copy).await?;
             let count = self.control.session.run(&sql).await?;
             self.control.session.run("COMMIT").await?;
             self.mover.report.rows_total += count;
@@ -235,7 +242,7 @@ impl Copier<'_, '_> {
             if !self.wait_for_turn().await? {
                 return Ok(false);
             }
-            self.control.begin().await?;
+            self.begin_writing(copy).await?;
             let (source, target) = (
                 &mut self.reader.connection,
                 &mut self.control.session.connection,

@@ -1,6 +1,7 @@
 //! The SQL that reduces the rows of a table and of its copy to hashes that can be compared.
 
 use vt_planner::sharding::{Column, ColumnKind};
+use vt_sql::base_table::NOT_A_VIEW;
 
 use super::flow::{Flow, without_default};
 use super::table::{Name, has_same_type, is_date, is_integer, joined, quoted, type_name};
@@ -114,7 +115,7 @@ impl Flow {
         [
             format!(
                 "CREATE TEMPORARY TABLE {scratch} ({plain}{SOURCE_HASH} BIGINT UNSIGNED) ENGINE = InnoDB \
-                 SELECT {names} FROM {target} WHERE FALSE"
+                 SELECT {names} FROM {target} {NOT_A_VIEW} WHERE FALSE"
             ),
             // A value that does not fit is for the copy to report.
             format!(

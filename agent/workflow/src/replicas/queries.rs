@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_client::Row;
 use vt_planner::sharding::Column;
+use vt_sql::base_table::NOT_A_VIEW;
 
 use crate::{
     plan::{
@@ -79,7 +80,7 @@ impl Queries {
         Self {
             source: match &key {
                 Some(key) => format!("{name} FORCE INDEX ({})", quoted(&key.index)),
-                None => name.to_string(),
+                None => format!("{name} {NOT_A_VIEW}"),
             },
             hash: format!(
                 "CAST(CONV(LEFT(SHA2(CONCAT_WS(',', ''{sums}), 256), 15), 16, 10) AS UNSIGNED)"

@@ -7,6 +7,7 @@ use std::{
 
 use tokio::{sync::watch, time::sleep};
 use vt_proto::wire::RowCheck;
+use vt_sql::base_table::NOT_A_VIEW;
 
 use super::{
     pair::{HOLD_TIME_MAX, Pair},
@@ -115,7 +116,7 @@ impl Comparison<'_, '_> {
 
     /// Keeps DDL away until the transaction ends.
     fn touch(&self) -> String {
-        format!("SELECT 1 FROM {} LIMIT 1", self.name)
+        format!("SELECT 1 FROM {} {NOT_A_VIEW} LIMIT 1", self.name)
     }
 
     async fn compare_columns(&mut self) -> Result<()> {

@@ -55,7 +55,7 @@ impl Writer<'_> {
                 continue;
             }
             let (flow, saved) = (&flows[number], saved_table(self.places, number));
-            self.session.adapt_to(flow).await?;
+            self.session.begin_writing(flow).await?;
             if flow.keeps_extra
                 && let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch))
             {
@@ -71,7 +71,7 @@ impl Writer<'_> {
     }
 
     pub async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
-        self.session.adapt_to(flow).await?;
+        self.session.begin_writing(flow).await?;
         let condition = flow.target_key.is_among(keys);
         let indexed = self.lookup_values(flow, &condition).await?;
         for target in &flow.targets {
@@ -90,7 +90,7 @@ impl Writer<'_> {
         progress: &Progress,
         keys: &[RowKey],
     ) -> Result<()> {
-        self.session.adapt_to(flow).await?;
+        self.session.begin_writing(flow).await?;
         let key = &flow.source_key;
         let copied = key.is_within(
             None,
@@ -119,7 +119,7 @@ impl Writer<'_> {
         before: &Progress,
         rows: u64,
     ) -> Result<Progress> {
-        self.session.adapt_to(flow).await?;
+        self.session.begin_writing(flow).await?;
         let (key, from) = (&flow.source_key, before.last_key.as_deref());
         let last_key = self.session.range_end(flow, from, rows).await?;
         let range = key.is_within(from, last_key.as_deref());

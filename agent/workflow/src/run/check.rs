@@ -5,6 +5,7 @@ use vt_proto::{
     wire::{SchemaChangeMethod as Method, WorkflowCheckResult as Checked, WorkflowOrder},
     workflow::SCHEMA_PREFIX,
 };
+use vt_sql::base_table::NOT_A_VIEW;
 use vt_sql::ddl::TableChange;
 
 use super::check_sharding::sharding;
@@ -104,7 +105,7 @@ async fn method(session: &mut Session, job: &Job, change: &TableChange) -> Resul
         let (rows, bytes) = session.size(&name).await?;
         // The estimates may be far behind just after a load.
         let sql = format!(
-            "SELECT COUNT(*) FROM (SELECT 1 FROM {name} LIMIT {}) AS t",
+            "SELECT COUNT(*) FROM (SELECT 1 FROM {name} {NOT_A_VIEW} LIMIT {}) AS t",
             SMALL_ROWS_MAX + 1 - counted.min(SMALL_ROWS_MAX)
         );
         counted += session.number(&sql).await?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use vt_planner::catalogue::check_foreign_keys;
 use vt_proto::wire::WorkflowCheckResult as Checked;
+use vt_sql::base_table::NOT_A_VIEW;
 
 use super::inventory::Inventory;
 use super::job::Job;
@@ -134,7 +135,7 @@ async fn old_tables(
     let others = inventory.instances(&back.table).into_iter();
     for name in others.filter(|it| !back.targets.contains(it)) {
         if session
-            .number(&format!("SELECT 1 FROM {name} LIMIT 1"))
+            .number(&format!("SELECT 1 FROM {name} {NOT_A_VIEW} LIMIT 1"))
             .await?
             == 1
         {
@@ -210,7 +211,7 @@ async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> 
     let each = flow
         .sources
         .iter()
-        .map(|it| format!("{} FROM {it} WHERE {is_null}", key.select()));
+        .map(|it| format!("{} FROM {it} {NOT_A_VIEW} WHERE {is_null}", key.select()));
     let sql = format!(
         "SELECT /*+ MAX_EXECUTION_TIME({SCAN_MS_MAX}) */ {} LIMIT 1",
         joined(each, " UNION ALL SELECT ")

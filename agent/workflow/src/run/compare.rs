@@ -6,6 +6,8 @@ use std::{
     time::Instant,
 };
 
+use vt_sql::base_table::NOT_A_VIEW;
+
 use super::session::{Session, number, text};
 use crate::error::Result;
 use crate::plan::{
@@ -66,7 +68,7 @@ impl Range {
     /// Reads the range from tables that together have each row once.
     pub fn query(&self, items: &str, tables: &[Name], key: &Key) -> String {
         let hint = match key.index.as_str() {
-            "" => String::new(),
+            "" => NOT_A_VIEW.to_owned(),
             index => format!("FORCE INDEX ({})", quoted(index)),
         };
         let condition = self.condition(key);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use vt_backup::Server;
 use vt_client::{Connection, Row};
 use vt_proto::{gtid::GtidSet, workflow::Mark};
+use vt_sql::base_table::hold_tables;
 use vt_sql::ddl::{AlterSettings, NameCase};
 
 use crate::error::{Error, Result};
@@ -68,6 +69,14 @@ impl Session {
             self.adapted = sql;
         }
         Ok(())
+    }
+
+    /// Adapts to a flow, and keeps DDL away from its tables until the transaction ends.
+    pub async fn begin_writing(&mut self, flow: &Flow) -> Result<()> {
+        self.adapt_to(flow).await?;
+        let lookups = flow.lookups.iter().flat_map(|it| &it.tables);
+        let tables = flow.sources.iter().chain(&flow.targets).chain(lookups);
+        self.run(&hold_tables(tables)).await.map(drop)
     }
 
     /// Runs one statement with a user's settings, and with the server's defaults for the others. Commits first, because

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use vt_backup::Server;
 use vt_planner::sharding::{COUNTER_COLUMNS, COUNTER_TABLE};
 use vt_proto::workflow::Mark;
+use vt_sql::base_table::NOT_A_VIEW;
 
 use super::apply::saved_table;
 use super::check_sharding::stored_objects;
@@ -281,7 +282,7 @@ impl Copier {
             let next = self.session.next_id(&flow.sources).await?;
             if let Some(counters) = counters {
                 let name = vt_sql::value::string("binary", flow.table.as_bytes());
-                self.session.run(&format!("UPDATE {counters} SET next_id = {next} WHERE name = {name} AND next_id < {next}")).await?;
+                self.session.run(&format!("UPDATE {counters} {NOT_A_VIEW} SET next_id = {next} WHERE name = {name} AND next_id < {next}")).await?;
             }
             if next > self.session.next_id(&flow.targets).await? {
                 raises.push(format!(

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use vt_sql::base_table::NOT_A_VIEW;
+
 use super::{apply::short_lists, compare::Range, session::Session};
 use crate::error::Result;
 use crate::plan::{
@@ -66,7 +68,7 @@ impl Session {
         });
         let query = |it: &[RowKey]| {
             format!(
-                "SELECT {} FROM {table} WHERE {}",
+                "SELECT {} FROM {table} {NOT_A_VIEW} WHERE {}",
                 key.select(),
                 key.is_among(it)
             )

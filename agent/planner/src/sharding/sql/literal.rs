@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use vt_sql::{
-    ClientCharset, LexOptions, Lexer, TokenKind, string_value,
+    ClientCharset, LexOptions, Lexer, TokenKind, digits_value, string_value,
     syntax::{Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree, parse},
 };
 use vt_vschema::vindex::Value;
@@ -169,7 +169,7 @@ fn number<'a>(
 ) -> Key<'a> {
     let number = match literal {
         Literal::Number => exact(text),
-        Literal::Hex | Literal::Bit => match digits(text).filter(|it| it.len() < 8) {
+        Literal::Hex | Literal::Bit => match digits_value(text).filter(|it| it.len() < 8) {
             Some(bytes) => {
                 Number::Whole(bytes.iter().fold(0, |all, it| all << 8 | i128::from(*it)))
             }
@@ -236,7 +236,7 @@ fn bytes<'a>(
             let is_utf8 = options.charset == ClientCharset::AsciiSafe;
             Some((string_value(text, options), is_utf8))
         }
-        Literal::Hex | Literal::Bit => Some((digits(text)?.into(), false)),
+        Literal::Hex | Literal::Bit => Some((digits_value(text)?.into(), false)),
         Literal::JoinedText => {
             joined(text, options).map(|(value, is_utf8)| (value.into(), is_utf8))
         }
@@ -252,7 +252,7 @@ fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
         let part = token.span.of(text);
         match token.kind {
             TokenKind::Text => value.extend(&*string_value(part, options)),
-            TokenKind::Hex | TokenKind::Bit => value.extend(digits(part)?),
+            TokenKind::Hex | TokenKind::Bit => value.extend(digits_value(part)?),
             _ => match &part.to_ascii_lowercase()[..] {
                 b"_utf8mb4" | b"_utf8mb3" | b"_utf8" => is_utf8 = true,
                 b"_binary" | b"_latin1" | b"_ascii" => is_utf8 = false,
@@ -261,17 +261,6 @@ fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
         }
     }
     Some((value, is_utf8))
-}
-
-/// The bytes of `x'4142'`, `0x4142`, `b'101'` and `0b101`.
-fn digits(text: &[u8]) -> Option<Vec<u8>> {
-    let (radix, per_byte, digits) = match text {
-        [b'0', b'x', digits @ ..] | [b'x' | b'X', b'\'', digits @ .., b'\''] => (16, 2, digits),
-        [b'0', b'b', digits @ ..] | [b'b' | b'B', b'\'', digits @ .., b'\''] => (2, 8, digits),
-        _ => return None,
-    };
-    let byte = |digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, radix).ok();
-    digits.rchunks(per_byte).rev().map(byte).collect()
 }
 
 fn within(number: i128, min: i128, max: i128) -> Key<'static> {
