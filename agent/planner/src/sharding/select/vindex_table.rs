@@ -28,7 +28,10 @@ pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
             .vschema
             .filter(|it| it.table(&name).is_none())?
             .vindex(&name)?;
-        Some(answer(statement, &keyspace, vindex))
+        // A lookup table need not be in the vschema, and is often named like its vindex.
+        let own_table = vindex.lookup().and_then(|it| it.table.rsplit('.').next());
+        let is_table = own_table.is_some_and(|it| it.trim_matches('`').as_bytes() == &*name);
+        (!is_table).then(|| answer(statement, &keyspace, vindex))
     })
 }
 
