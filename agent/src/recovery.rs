@@ -17,7 +17,6 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 use vt_agent_core::atomic_commit::{CLEANING_MS, Receipts};
-use vt_proto::wire::AtomicCommits;
 use vt_router::topology::Topology;
 
 use crate::{
@@ -49,14 +48,13 @@ impl Recovery {
         cancel.run_until_cancelled(work).await;
     }
 
-    /// Whether this is an open primary whose MySQL is new enough.
+    /// Whether this is an open primary. A MySQL that is too old for atomic commits needs the tables too, for the owners of
+    /// applications' XA transactions.
     fn is_on_duty(&self) -> bool {
         let reports = self.reports.borrow();
         reports.as_ref().is_some_and(|it| {
             let report = &it.report;
-            report.serving.is_some()
-                && report.super_read_only == Some(false)
-                && report.atomic_commits != AtomicCommits::Unsupported
+            report.serving.is_some() && report.super_read_only == Some(false)
         })
     }
 

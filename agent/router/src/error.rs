@@ -51,6 +51,7 @@ const DEADLOCK: ErrorCode = 1213;
 pub const LOCK_WAIT_TIMEOUT: ErrorCode = 1205;
 /// MySQL's XAER_INVAL.
 const INVALID_XID: ErrorCode = 1398;
+const UNKNOWN_XID: ErrorCode = 1397;
 
 /// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -411,6 +412,13 @@ pub enum CommitError {
         "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
     )]
     ReservedFormat,
+    /// The same as for an XID that nobody uses.
+    #[error("XAER_NOTA: Unknown XID")]
+    UnknownXid,
+    #[error(
+        "vitrail: XA COMMIT and XA ROLLBACK cannot be in one query with LOAD DATA LOCAL; send them separately"
+    )]
+    XaBesideUpload,
     #[error("vitrail: the schema vitrail is internal, and no user can access it")]
     InternalSchema,
 }
@@ -420,9 +428,12 @@ impl CommitError {
         match self {
             Self::RolledBack(_) => TRANSACTION_LOST,
             Self::Unknown(_) | Self::Unproven(_) => OUTCOME_UNKNOWN,
-            Self::Unsupported(..) | Self::NotAlone => error_code::NOT_SUPPORTED_YET,
+            Self::Unsupported(..) | Self::NotAlone | Self::XaBesideUpload => {
+                error_code::NOT_SUPPORTED_YET
+            }
             Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
             Self::ReservedFormat => INVALID_XID,
+            Self::UnknownXid => UNKNOWN_XID,
             Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,
         }
     }
@@ -511,6 +522,7 @@ impl RouterError {
             | Self::Deadlock
             | Self::Commit(CommitError::RolledBack(_))
             | Self::Workflow(WorkflowError::SwitchedInTransaction(_)) => *b"40001",
+            Self::Commit(CommitError::UnknownXid) => *b"XAE04",
             Self::Unsupported(reason) => *reason.sql_state(),
             Self::OverShards(refusal) => *refusal.sql_state(),
             Self::OfServer { sql_state, .. } => *sql_state,

@@ -6,9 +6,10 @@
 //! Only a statement that fails this check, of a user with rights on single tables, is parsed: see [`tables`].
 
 pub mod tables;
+pub mod xa;
 
 use vt_proto::user::{Place, Rights, User};
-use vt_sql::{Flush, Kind, LexOptions, Scope, Show, Statement, Traits, cursor::Cursor, ddl::Words};
+use vt_sql::{Flush, Kind, LexOptions, Lexer, Scope, Show, Span, Statement, Traits, classify};
 
 use super::error::RouterError;
 use super::state::{Database, SYSTEM_SCHEMAS};
@@ -17,9 +18,9 @@ use super::users::Needs;
 /// Anybody may look into it: what it shows of tables, clients ask for all day.
 const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// But not at these tables of it: PROCESSLIST, INNODB_TRX and its kin, COLUMN_STATISTICS. All sessions have one account at a server, so
-/// they show what others run and store. Without the letter i, for which servers take others as well.
-const OF_OTHERS: [&[u8]; 3] = [b"processl", b"nnodb_", b"column_stat"];
+/// But not at these tables of it, which show what others run and store: PROCESSLIST, INNODB_TRX and its kin, COLUMN_STATISTICS
+/// and TABLESPACES_EXTENSIONS. Without the letter i, for which servers take others as well.
+const OF_OTHERS: [&[u8]; 4] = [b"processl", b"nnodb_", b"column_stat", b"tablespaces_exten"];
 
 /// What a statement of this text needs.
 #[must_use]
@@ -28,6 +29,12 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
     // Some of the servers run what stands in the comment, or read the text in another way.
     if traits.intersects(Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR) {
         return Needs::ALL;
+    }
+    // MySQL lists the open tables of all schemas to every account, also from within a procedure.
+    if matches!(statement.kind, Kind::Show(_) | Kind::Ddl)
+        && !all_open_tables(statement.span.of(sql), &LexOptions::default()).is_empty()
+    {
+        return Needs::EVERYWHERE;
     }
     let own = match &statement.kind {
         Kind::Empty
@@ -63,13 +70,7 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
             // Behind WHERE may stand a query.
             let text = statement.span.of(sql);
             let asks = has_word(text, b"select") || has_word(text, b"table");
-            let needs = show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE });
-            // MySQL lists the open tables of all schemas to every account.
-            if lists_all_open_tables(text) {
-                Needs::EVERYWHERE
-            } else {
-                needs
-            }
+            show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE })
         }
         Kind::Select | Kind::Do => reads(statement, sql),
         Kind::Handler | Kind::Explain { .. } => Needs::READ,
@@ -121,11 +122,35 @@ fn reads(statement: &Statement, sql: &[u8]) -> Needs {
     }
 }
 
-/// Whether a SHOW statement is SHOW OPEN TABLES without a schema.
-fn lists_all_open_tables(sql: &[u8]) -> bool {
-    let items = Vec::from_iter(Cursor::new(sql, 0, &LexOptions::default()).take(4));
-    let words = Words { sql, items: &items };
-    words.is(1, "OPEN") && !words.is_any(3, "FROM IN")
+/// Finds each SHOW OPEN TABLES without a schema, as the ranges from its first word to its third.
+fn all_open_tables(sql: &[u8], options: &LexOptions) -> Vec<Span> {
+    if !has_word(sql, b"open") {
+        return Vec::new();
+    }
+    let tokens = Lexer::new(sql, options).filter(|it| !it.kind.is_trivia());
+    let spans = Vec::from_iter(tokens.map(|it| it.span).chain([Span::default()]));
+    let is = |span: Span, word: &[u8]| span.of(sql).eq_ignore_ascii_case(word);
+    let found = spans.windows(4).filter(|it| {
+        is(it[0], b"SHOW") && is(it[1], b"OPEN") && !is(it[3], b"FROM") && !is(it[3], b"IN")
+    });
+    found.map(|it| Span::new(it[0].start, it[2].end)).collect()
+}
+
+/// Limits SHOW OPEN TABLES to the session's keyspace. `None`: the text is something else.
+#[must_use]
+pub fn open_tables_of(
+    database: Option<&Database>,
+    sql: &[u8],
+    options: &LexOptions,
+) -> Option<Vec<u8>> {
+    let Some(Database::Keyspace { name, .. }) = database else {
+        return None;
+    };
+    let statement = classify(sql, options);
+    let found = *all_open_tables(sql, options).first()?;
+    let from = format!(" FROM `{}` ", name.replace('`', "``"));
+    (matches!(statement.kind, Kind::Show(_)) && found.start == statement.span.start)
+        .then(|| [&sql[..found.end], from.as_bytes(), &sql[found.end..]].concat())
 }
 
 fn has_word(text: &[u8], word: &[u8]) -> bool {
@@ -194,7 +219,15 @@ pub fn check(
 
 /// Whether a user may run a text whose names may stand for tables of the information schema.
 pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
-    let is_allowed = user.rights_everywhere().admin || !OF_OTHERS.iter().any(|it| has(text, it));
+    let is_of_others = |text: &[u8]| OF_OTHERS.iter().any(|it| has(text, it));
+    let options = LexOptions::default();
+    // With a backslash, the session may end a string elsewhere. Under ANSI_QUOTES, only single quotes make one.
+    let names_one = || {
+        let parts = Lexer::new(text, &options).map(|it| it.span.of(text));
+        let mut names = parts.filter(|it| !it.starts_with(b"'") && !it.starts_with(b"@"));
+        text.contains(&b'\\') || names.any(is_of_others)
+    };
+    let is_allowed = user.rights_everywhere().admin || !is_of_others(text) || !names_one();
     match is_allowed {
         true => Ok(()),
         false => Err(missing(user, "admin".to_owned(), "'*'")),

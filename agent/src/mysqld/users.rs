@@ -188,8 +188,7 @@ impl Account {
         }
         for (place, rights) in &user.grants {
             for used in vschemas.used_by(place) {
-                let words = used.privileges(*rights).iter().copied();
-                account.add_table(&used.schema, &used.table, words);
+                account.add_table(&used.schema, &used.table, used.privileges(*rights));
             }
         }
         let is_administrator = user.rights_everywhere().admin;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::task::AbortOnDropHandle;
 use vt_agent_core::atomic_commit::Watch;
 use vt_proto::{
-    atomic_commit::{DECISION_SECONDS_MAX, DECISIONS, SCHEMA, Xid},
+    atomic_commit::{DECISION_SECONDS_MAX, DECISIONS, FORMAT, SCHEMA, Xid},
     ids::ReplicaSetName,
 };
 
@@ -114,12 +114,13 @@ async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow:
 }
 
 /// A router that hangs, or whose host is gone, would keep the branches of its commits prepared for hours. Ending the
-/// decider's connection rolls the transaction back.
+/// decider's connection rolls the transaction back. Applications' own XA transactions have a row too, and may take their time.
 async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
     let query = format!(
         "SELECT DISTINCT processlist_id FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
          WHERE object_schema = '{SCHEMA}' AND object_name = '{DECISIONS}' AND processlist_command = 'Sleep' \
-         AND processlist_time >= {DECISION_SECONDS_MAX} AND {IS_CLIENT}"
+         AND processlist_time >= {DECISION_SECONDS_MAX} AND {IS_CLIENT} AND thread_id NOT IN (SELECT thread_id \
+         FROM performance_schema.events_transactions_current WHERE xa_state IS NOT NULL AND xid_format_id <> {FORMAT})"
     );
     for id in conn.rows::<u64>(&query).await? {
         tracing::warn!(

@@ -93,7 +93,7 @@ impl OwnAccount<'_> {
     }
 }
 
-fn rows_of(answer: &[u8]) -> Result<Vec<Row>, Failure> {
+pub fn rows_of(answer: &[u8]) -> Result<Vec<Row>, Failure> {
     let result = TextResult::parse(answer, Capabilities::PROTOCOL_41);
     Ok(result.map_err(RouterError::from)?.rows)
 }

@@ -102,7 +102,7 @@ fn check_use(user: &User, used: &Use, text: &Text<'_>) -> Result<(), RouterError
         return Err(missing(user, "admin".to_owned(), "'*'"));
     }
     let held = rights_on(user, keyspace, &used.table, text);
-    if held.allow(used.needs) || used.is_source && held.write {
+    if held.allow(used.needs) || used.may_change && held.write {
         return Ok(());
     }
     let place = format!("{keyspace}.{}", used.table);

@@ -211,6 +211,18 @@ fn who_may_run_what() {
 }
 
 #[test]
+fn only_names_count_as_hidden_tables_of_information_schema() {
+    let reader = user(&[("shop", "read")]);
+    let own =
+        "SELECT @@innodb_page_size FROM information_schema.tables WHERE table_name = 'processlog'";
+    let others = "SELECT * FROM information_schema.tablespaces_extensions";
+    check_all(&[
+        (&reader, "shop", own, ""),
+        (&reader, "shop", others, "admin in '*'"),
+    ]);
+}
+
+#[test]
 fn rights_everywhere_and_nowhere() {
     let everywhere = user(&[("*", "read"), ("stock", "ddl")]);
     let admin = user(&[("*", "admin")]);

@@ -18,10 +18,11 @@ use super::{End, Incoming, Session};
 use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, end_of, is_query};
 use crate::backend::{Failure, Request, Savepoint};
-use crate::error::{CommitError, RouterError};
+use crate::error::RouterError;
 use crate::net::socket::give_back;
 use crate::observe::digests::DigestId;
 use crate::observe::metrics::QueryKind;
+use crate::rights::open_tables_of;
 use crate::state::variables;
 use crate::state::variables::{Mode, Variable, Variables};
 use crate::state::{Database, Role, State};
@@ -49,7 +50,7 @@ impl Session {
             return Box::pin(self.query_in(home, incoming, length)).await;
         }
         if let Err(error) = self.admit_query(&analysis, sql) {
-            return self.reply_error(&error, sequence).await;
+            return Box::pin(self.query_refused(incoming, length, error)).await;
         }
         if analysis.first.rest.is_some() && self.runs_one_by_one(&analysis, sql) {
             return Box::pin(self.query_one_by_one(incoming, length)).await;
@@ -124,18 +125,13 @@ impl Session {
         if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {
             self.check_workflows(&analysis.schemas, sql)?;
         }
-        if analysis.traits.intersects(Traits::OF_XA)
-            && xa::has_reserved_format(sql, &self.state.lex)
-        {
-            return Err(CommitError::ReservedFormat.into());
-        }
         if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
             // Dumps send these, perhaps to a router that has never heard of the move.
             check_unparked(sql, &self.state.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
-        match analysis.traits.intersects(Traits::OF_XA) && is_at_replicas(&self.state) {
-            true => Err(RouterError::XaOnReplica),
+        match analysis.traits.intersects(Traits::OF_XA) {
+            true => self.admit_xa(analysis, sql),
             false => Ok(()),
         }
     }
@@ -158,7 +154,7 @@ impl Session {
         Ok(self.show_log(&sql, sequence).await? || self.answer_command(&sql, sequence).await?)
     }
 
-    /// Answers a statement that the planner refuses as it is written.
+    /// Answers a statement that is refused as it is written.
     async fn query_refused(
         &mut self,
         incoming: &mut Incoming,
@@ -173,7 +169,7 @@ impl Session {
         }
         let rewritten = match error {
             RouterError::Unsupported(Unsupported::Engine) => with_innodb(sql, &self.state.lex),
-            _ => None,
+            _ => open_tables_of(self.state.database.as_ref(), sql, &self.state.lex),
         };
         let Some(text) = rewritten else {
             return self.reply_error(&error, sequence).await;
@@ -276,7 +272,9 @@ impl Session {
             };
         }
         let target = self.target_before_switch(&analysis).or(target);
-        let lists_xa = xa::is_recover(&analysis.first);
+        let payload = incoming.payload();
+        let sql = &payload[payload.len() - length..];
+        let xa = xa::XaStatement::of(&analysis.first, sql, &self.state.lex);
         let wire = std::mem::take(&mut incoming.wire);
         let mut request = self.request_of(wire, analysis, is_alone);
         (request.digest, request.target, request.names) = (Some(digest), target, names);
@@ -284,7 +282,7 @@ impl Session {
         self.trace_query(&mut request, length);
         match is_alone {
             true if was_myisam => Box::pin(self.run_as_innodb(request, sequence, kind)).await,
-            true if lists_xa => Box::pin(self.recover_xa(request, sequence)).await,
+            true if let Some(xa) = xa => Box::pin(self.run_xa(xa, request, sequence, kind)).await,
             _ => pin!(self.carry_out(request, sequence, kind)).await,
         }
     }
@@ -367,10 +365,6 @@ fn is_named_statement(kind: &Kind) -> bool {
         kind,
         Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }
     )
-}
-
-fn is_at_replicas(state: &State) -> bool {
-    matches!(state.role(), Role::Replica | Role::Rdonly)
 }
 
 /// What the router answers itself, with what it needs of the text.

@@ -9,7 +9,7 @@ use vt_proto::{
     user::{Place, Rights, check_table_name},
 };
 use vt_sql::ddl::NameCase;
-use vt_vschema::{Keyspace, TableName, vindex::Vindex};
+use vt_vschema::{Keyspace, OWN_LOOKUP_SUFFIX, TableName, vindex::Vindex};
 
 type Words = &'static [&'static str];
 
@@ -18,26 +18,39 @@ const READ: Words = &["SELECT"];
 /// MySQL asks for UPDATE for a locking read, too.
 const UPDATE: Words = &["SELECT", "UPDATE"];
 const CHANGE: Words = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+/// Routers empty a lookup table after a TRUNCATE of its owner.
+const CLEAR: Words = &["SELECT", "DELETE"];
+/// If they have created it, they also give it the new types of the owner's columns.
+const RETYPE: Words = &["SELECT", "DELETE", "ALTER"];
+
+/// The privileges that the rights `read`, `write` and `ddl` need.
+#[derive(Clone, Copy, Debug)]
+struct Needed {
+    read: Words,
+    write: Words,
+    ddl: Words,
+}
 
 /// One such table in one shard, and the privileges on it that users of the vschema's keyspace need.
 #[derive(Debug)]
 pub(super) struct Used {
     pub schema: String,
     pub table: String,
-    to_read: Words,
-    to_write: Words,
+    needed: Needed,
 }
 
 impl Used {
     /// For a user with these rights in the keyspace or on the table that uses it.
-    pub(super) fn privileges(&self, rights: Rights) -> Words {
-        if rights.write || rights.admin {
-            self.to_write
-        } else if rights.read {
-            self.to_read
-        } else {
-            NOTHING
-        }
+    pub(super) fn privileges(&self, rights: Rights) -> impl Iterator<Item = &'static str> {
+        let all = [
+            (rights.read, self.needed.read),
+            (rights.write || rights.admin, self.needed.write),
+            (rights.ddl, self.needed.ddl),
+        ];
+        all.into_iter()
+            .filter(|it| it.0)
+            .flat_map(|it| it.1)
+            .copied()
     }
 }
 
@@ -74,7 +87,7 @@ impl<'a> Vschemas<'a> {
         };
         let mut used = Vec::new();
         for vschema in self.by_keyspace.get(keyspace).into_iter().flatten() {
-            for (name, to_read, to_write) in named_by(vschema, place) {
+            for (name, needed) in named_by(vschema, place) {
                 let Ok(name) = name.parse::<TableName>() else {
                     continue;
                 };
@@ -87,8 +100,7 @@ impl<'a> Vschemas<'a> {
                 used.extend(route.into_iter().flat_map(schemas_of).map(|schema| Used {
                     schema: schema.clone(),
                     table: name.table.clone(),
-                    to_read,
-                    to_write,
+                    needed,
                 }));
             }
         }
@@ -96,8 +108,8 @@ impl<'a> Vschemas<'a> {
     }
 }
 
-/// The sequences and lookup tables of a whole vschema or of one table, with the privileges to read and to write there.
-fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Words, Words)> {
+/// The sequences and lookup tables of a whole vschema or of one table, with the privileges that its users need there.
+fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Needed)> {
     let only = match place {
         Place::Table(_, table) => Some(table),
         _ => None,
@@ -111,7 +123,12 @@ fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Words, Words)> {
     let tables = vschema.tables.iter().filter(|it| is_meant(it.0));
     let tables = Vec::from_iter(tables.map(|it| it.1));
     let sequences = tables.iter().filter_map(|it| it.auto_increment.as_ref());
-    let mut named = Vec::from_iter(sequences.map(|it| (it.sequence.clone(), NOTHING, UPDATE)));
+    let counts = Needed {
+        read: NOTHING,
+        write: UPDATE,
+        ddl: NOTHING,
+    };
+    let mut named = Vec::from_iter(sequences.map(|it| (it.sequence.clone(), counts)));
     for (name, definition) in &vschema.vindexes {
         let mut vindexes = tables.iter().flat_map(|it| &it.column_vindexes);
         if only.is_some() && !vindexes.any(|it| it.name == *name) {
@@ -120,8 +137,20 @@ fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Words, Words)> {
         let vindex = Vindex::new(&definition.type_name, &definition.params).ok();
         if let Some(lookup) = vindex.as_ref().and_then(Vindex::lookup) {
             let is_owned = !definition.owner.is_empty() && is_meant(&definition.owner);
-            let to_write = if is_owned { CHANGE } else { UPDATE };
-            named.push((lookup.table.clone(), READ, to_write));
+            let ddl = match is_owned && place.is_table() {
+                true if lookup.table.ends_with(OWN_LOOKUP_SUFFIX) => RETYPE,
+                true => CLEAR,
+                false => NOTHING,
+            };
+            let write = if is_owned { CHANGE } else { UPDATE };
+            named.push((
+                lookup.table.clone(),
+                Needed {
+                    read: READ,
+                    write,
+                    ddl,
+                },
+            ));
         }
     }
     named

@@ -22,8 +22,8 @@ pub(super) struct Use {
     pub keyspace: Option<String>,
     pub table: String,
     pub needs: Rights,
-    /// A write reads it. As in a whole keyspace, the right `write` is enough for that.
-    pub is_source: bool,
+    /// A write reads it, and perhaps changes it too. The right `write` is enough for that.
+    pub may_change: bool,
 }
 
 pub(super) enum Uses {
@@ -124,6 +124,14 @@ fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Probl
         tree.kind(root),
         NodeKind::Insert { .. } | NodeKind::Update { .. } | NodeKind::Delete { .. }
     );
+    let same = |one: Span, other: Span| {
+        let (one, other) = (one.name_of(sql), other.name_of(sql));
+        one.eq_ignore_ascii_case(&other)
+    };
+    let is_changed = |name: Span| {
+        let mut changed = names.tables.iter().filter(|it| it.changes);
+        changed.any(|it| matches!(it.source, Source::Stored { name: own, .. } if same(own, name)))
+    };
     let mut all = Vec::new();
     for table in &names.tables {
         let (schema, name) = match table.source {
@@ -131,10 +139,17 @@ fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Probl
             Source::Unclear { name } => (None, name),
             _ => continue,
         };
+        let is_locked = names.block(table.block).locks.iter().any(|lock| {
+            let mut listed = tree.children(*lock).peekable();
+            listed.peek().is_none()
+                || listed.any(|it| same(tree.span(it), table.alias.unwrap_or(name)))
+        });
         // In an UPDATE of several tables, only MySQL knows the table of a column without a qualifier. It refuses what is left.
+        let is_joined = matches!(tree.kind(root), NodeKind::Update { .. })
+            && names.block(table.block).node == root;
         let needs = if table.changes {
             WRITE
-        } else if !writes && !names.block(table.block).locks.is_empty() {
+        } else if !writes && is_locked {
             READ.with(WRITE)
         } else {
             READ
@@ -143,7 +158,7 @@ fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Probl
             keyspace: schema.map(|it| keyspace_of(&it.name_of(sql))),
             table: String::from_utf8_lossy(&name.name_of(sql)).into_owned(),
             needs,
-            is_source: writes && !table.changes,
+            may_change: is_joined || is_changed(name),
         });
     }
     Ok(all)
@@ -159,7 +174,7 @@ fn listed(words: &Words<'_>, needs: Rights) -> Uses {
             keyspace: (last > first).then(|| keyspace_of(&words.name(first))),
             table: String::from_utf8_lossy(&words.name(last)).into_owned(),
             needs,
-            is_source: false,
+            may_change: false,
         });
         next = (words.symbol(last + 1) == b',').then_some(last + 2);
     }
@@ -184,7 +199,7 @@ fn of_definition(words: &Words<'_>, sql: &[u8], options: &LexOptions) -> Uses {
         keyspace,
         table,
         needs: DDL,
-        is_source: false,
+        may_change: false,
     });
     Uses::Tables(used.collect())
 }

@@ -1,12 +1,11 @@
 //! Multi-statement queries in a sharded keyspace. Each statement is planned and run separately, and the results are
 //! returned in order.
 
-use vt_sql::statements;
+use vt_sql::{Kind, statements};
 use vt_wire::Capabilities;
 use vt_wire::joiner::Joiner;
 use vt_wire::packet::put_packet;
 
-use super::xa::is_recover;
 use crate::analysis::Analysis;
 use crate::session::{End, Incoming, Session};
 
@@ -18,7 +17,7 @@ impl Session {
             && !analysis.uploads
             // An atomic commit needs its COMMIT as a statement of its own.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || self.watches_one_of(sql)
-                || statements(sql, &self.state.lex).any(|it| is_recover(&it)))
+                || statements(sql, &self.state.lex).any(|it| it.kind == Kind::Xa))
     }
 
     /// The text is the last `length` bytes of the payload. As on a server, the first error ends it.
