@@ -487,9 +487,11 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::ApplyRoutingRulesRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
         let wire::ApplyRoutingRulesRequest { rules, request_id } = caller::take(request);
-        let make = move |core: &Core, id: &str, now| {
-            intent::apply_routing_rules(core.state(), &rules, id, now)
-        };
+        let count = rules.len();
+        let build = move |state: &State, now| intent::apply_routing_rules(state, &rules, "", now);
+        let build = ahead(&self.node, count, build).await?;
+        let make =
+            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
         answer(self.write(request_id, make).await?)
     }
 

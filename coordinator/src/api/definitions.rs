@@ -17,8 +17,10 @@ use crate::node::{Handle, NodeStatus};
 /// Routers connect to a new leader within about a second.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
-/// `vtctl` waits 10 s for an answer.
+/// `vtctl` of release 0.3 waits 10 s for an answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
+/// A vschema gets one more second for each of these.
+const BYTES_PER_SECOND: usize = 10_000;
 /// The check of DDL may search a table for duplicates, and `vtctl` waits longer for it.
 const DDL_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -74,8 +76,9 @@ pub async fn check(
             ..Verdict::default()
         }));
     };
+    let more = Duration::from_secs((check.new_vschema.len() / BYTES_PER_SECOND) as u64);
     let limit = match check.statements.is_empty() {
-        true => CHECK_TIME_MAX,
+        true => DDL_CHECK_TIME_MAX.min(CHECK_TIME_MAX + more),
         false => DDL_CHECK_TIME_MAX,
     };
     let answers = routers

@@ -188,7 +188,13 @@ impl Core {
             .state
             .workflows
             .values()
-            .filter(|it| !it.value.is_finished());
+            .filter(|it| !it.value.is_finished())
+            // A switch can have thousands of changes. Building them again with each tick would delay their commit.
+            .filter(|it| {
+                !self
+                    .proposals
+                    .contains_key(&RecordKey::Workflow(it.value.id))
+            });
         let decided = unfinished.filter_map(|it| {
             let commit = workflow::decide(workflow::Situation {
                 state: &self.state,

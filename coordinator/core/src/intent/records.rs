@@ -3,7 +3,7 @@
 //! The expected revisions are checked only when the command is applied. The refusal is then stored under the request
 //! id, so a delayed earlier attempt cannot take effect after the caller was told that the request failed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{
     epoch::Revision,
@@ -20,10 +20,11 @@ use crate::{
         command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
         refusal::Refusal,
         state::State,
+        vschema::{BESIDES, RULES, parts},
     },
 };
 
-use super::refuse;
+use super::{refuse, vschema::check_limits};
 
 /// Length of a table's name: that of MySQL.
 const TABLE_NAME_LENGTH_MAX: usize = 64;
@@ -48,6 +49,7 @@ pub fn write_records(
         }
     }
     check_shards(state, changes)?;
+    check_vschemas(state, changes)?;
     let events = events(changes, now);
     let command = Command::new(request_id.to_owned(), changes.to_vec(), events);
     let bytes = codec::encode_command(&command).len();
@@ -75,6 +77,38 @@ fn check_table(table: &VschemaTable) -> Result<(), Refusal> {
             "table '{}' of keyspace {} has a name of more than {TABLE_NAME_LENGTH_MAX} bytes",
             table.table, table.keyspace
         ));
+    }
+    Ok(())
+}
+
+/// Routers get a vschema only if it has the part [`BESIDES`]. Without it, its records are only stored.
+fn check_vschemas(state: &State, changes: &[Change]) -> Result<(), Refusal> {
+    let mut by_keyspace = BTreeMap::<_, Vec<_>>::new();
+    for change in changes {
+        let spec = match &change.value {
+            Some(RecordValue::VschemaTable(it)) => Some(it.spec_json.as_str()),
+            _ => None,
+        };
+        if let RecordKey::VschemaTable(keyspace, name) = &change.key
+            && name != RULES
+        {
+            let written = by_keyspace.entry(keyspace).or_default();
+            written.push((name.as_str(), spec));
+        }
+    }
+    for (keyspace, written) in by_keyspace {
+        let besides = (keyspace.clone(), BESIDES.to_owned());
+        if !state.vschema_tables.contains_key(&besides) && written.iter().all(|it| it.0 != BESIDES)
+        {
+            continue;
+        }
+        let (mut after, mut given) = (BTreeMap::from_iter(parts(state, keyspace)), Vec::new());
+        for (name, spec) in written {
+            after.remove(name);
+            after.extend(spec.map(|it| (name, it)));
+            given.extend(spec.map(|it| (name.to_owned(), it.to_owned())));
+        }
+        check_limits(state, keyspace, &after, &given)?;
     }
     Ok(())
 }

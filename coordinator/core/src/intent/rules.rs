@@ -23,6 +23,9 @@ use crate::{
     },
 };
 
+/// In the whole cluster. Each router gets them all.
+const RULES_MAX: usize = 10_000;
+
 /// Replaces all routing rules.
 pub fn apply_routing_rules(
     state: &State,
@@ -30,6 +33,12 @@ pub fn apply_routing_rules(
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
+    if rules.len() > RULES_MAX {
+        return refuse(format!(
+            "there are {} routing rules, but the limit is {RULES_MAX}",
+            rules.len()
+        ));
+    }
     let mut before = of_cluster(state);
     before.routing_rules.rules.clear();
     let mut after = before.clone();

@@ -126,6 +126,13 @@ fn check_workflow(state: &State, user: &SqlUser, what: &Workflow) -> Result<(), 
         Workflow::List(request) if request.name.is_empty() => return Ok(()),
         Workflow::List(request) => by_name(&request.name)?,
         Workflow::Change(request) => by_name(&request.name)?,
+        // Who may alter one table must learn whether that needs a workflow.
+        Workflow::Plan(request)
+            if let SqlUser::Recorded(user) = user
+                && user.rights_within(&request.keyspace).allow(DDL) =>
+        {
+            return Ok(());
+        }
         Workflow::Plan(request) => (request.keyspace.as_str(), true),
         Workflow::Start(request) => (
             request.keyspace.as_str(),

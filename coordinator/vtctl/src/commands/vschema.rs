@@ -93,6 +93,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             };
             let answer = global
                 .client()?
+                .patient(super::workflow::CHECK_PATIENCE)
                 .call(request, |mut admin, request| async move {
                     admin.apply_vschema(request).await
                 })

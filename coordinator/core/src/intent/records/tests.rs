@@ -232,3 +232,21 @@ fn everything_but_vschema_tables_is_audited() {
         .collect();
     assert_eq!(kinds, ["cell.created"]);
 }
+
+#[test]
+fn many_small_writes_cannot_take_a_vschema_beyond_its_limits() {
+    let mut state = shop();
+    let spec = format!(r#"{{"pinned": "{}"}}"#, "0".repeat(100_000));
+    let mut write = |value| {
+        let command = write_records(&state, &[create(value)], &state.applied.to_string(), NOW)?;
+        let index = state.applied + 1;
+        apply::apply(&mut state, index, &command)
+    };
+    assert!(write(table("shop", BESIDES, r#"{"sharded": true}"#)).is_ok());
+    let mut results = (0..50).map(|it| write(table("shop", &format!("t{it}"), &spec)));
+    let refusal = results.find_map(Result::err).unwrap().to_string();
+    assert!(refusal.contains("the limit is 4194304"), "{refusal}");
+    let deep = format!(r#"{{"a": {}{}}}"#, "[".repeat(40), "]".repeat(40));
+    let refusal = write(table("shop", "deep", &deep)).unwrap_err().to_string();
+    assert!(refusal.contains("nested deeper"), "{refusal}");
+}

@@ -127,14 +127,16 @@ pub(super) fn lacking_rights(state: &State, keyspace: &KeyspaceName, moved: &Mov
     for user in state.users.values().map(|it| &it.value) {
         let (name, whole) = (&user.name, user.rights_in(keyspace.as_str()));
         let at_target = user.rights_in(target.as_str());
-        if !at_target.allow(whole) {
-            problems.push(format!("user {name} could not use the tables after the switch: run `vtctl user grant {name} {whole} {target}`"));
+        let on_table = |table: &str| {
+            let granted = user.table_grants(target.as_str());
+            let granted = granted.filter(|it| it.0 == table);
+            granted.fold(at_target, |all, it| all.with(it.1))
+        };
+        if !moved.tables.iter().all(|it| on_table(it).allow(whole)) {
+            problems.push(format!("user {name} could not use the tables after the switch: run `vtctl user grant {name} {whole} {target}`, or grant that on each table"));
         }
         for (table, rights) in user.table_grants(keyspace.as_str()) {
-            let granted = user
-                .table_grants(target.as_str())
-                .filter(|it| it.0 == table);
-            let held = granted.fold(at_target, |all, it| all.with(it.1));
+            let held = on_table(table);
             if moved.tables.iter().any(|it| it.eq_ignore_ascii_case(table)) && !held.allow(rights) {
                 problems.push(format!("user {name} could not use {table} after the switch: run `vtctl user grant {name} {rights} {target}.{table}`"));
             }

@@ -1,6 +1,8 @@
 //! Resolves sequences that a vschema names without a keyspace. Routers need the qualified name because they do not get
 //! the vschemas of unsharded keyspaces, and agents need it to grant privileges on the table.
 
+use std::collections::BTreeMap;
+
 use vt_proto::ids::KeyspaceName;
 use vt_vschema::{Keyspace, TableName};
 
@@ -12,21 +14,24 @@ use crate::log::{
 /// The vschema with each such name completed, where exactly one other keyspace declares that sequence.
 pub(super) fn qualified(state: &State, document: String) -> String {
     // This runs in the leader's loop, and parsing thousands of tables takes a while.
-    if !document.contains("sequence") {
+    let mut values = document.split("\"sequence\"").skip(1);
+    if values.all(|rest| rest.split('"').nth(1).is_some_and(|it| it.contains('.'))) {
         return document;
     }
     let Ok(parsed) = Keyspace::parse(&document) else {
         return document;
     };
     let mut vschema = parsed.document.clone();
-    let tables = vschema.tables.values_mut();
+    let (tables, mut homes) = (vschema.tables.values_mut(), BTreeMap::new());
     for used in tables.filter_map(|it| it.auto_increment.as_mut()) {
         if let Ok(TableName {
             keyspace: None,
             table,
         }) = used.sequence.parse::<TableName>()
             && !parsed.document.tables.contains_key(&table)
-            && let Some(home) = home(state, &table)
+            && let Some(home) = homes
+                .entry(table.clone())
+                .or_insert_with(|| home(state, &table))
         {
             used.sequence = format!("{home}.{table}");
         }
