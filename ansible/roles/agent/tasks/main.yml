@@ -89,6 +89,14 @@
       WARNING: vitrail_server_tls=verify is not in effect yet, because not every mysqld is known to show its agent's certificate.
       Run restart-mysqld.yml, and then site.yml without --limit.
 
+- name: Say that the cluster's settings of TLS are unknown
+  when: not vitrail_is_new and '/etc/vitrail/agent.toml' not in vitrail_found and 'auto' in [vitrail_server_tls, vitrail_tls_required]
+  run_once: true
+  ansible.builtin.debug:
+    msg: >-
+      WARNING: this run sees no agent that is set up, so it cannot tell whether the cluster verifies servers and requires TLS.
+      Run site.yml without --limit to give the new host the same settings.
+
 - name: Write agent.toml
   ansible.builtin.import_role:
     name: common
