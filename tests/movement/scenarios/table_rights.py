@@ -196,3 +196,35 @@ def rights_on_tables_hold_where_servers_ignore_case(stage: Stage) -> None:
     equal(session.value("SELECT COUNT(*) FROM orders o JOIN CUSTOMER c ON c.id = o.code"), 40, "the joined rows")
     check_refusals(session)
     check_stream(stage, keyspace, owner, "orders")
+
+
+@scenario(209)
+def ddl_on_a_table_keeps_its_lookup_in_step(stage: Stage) -> None:
+    keyspace = stage.keyspace("--sharded", "--shards=2", f"--replica-set={MAIN}")
+    stage.cluster.vtctl("keyspace", "set", keyspace, "--ddl-strategy=online")
+    owner = stage.application(keyspace)
+    owner.run(
+        "CREATE TABLE member (id INT PRIMARY KEY, login VARCHAR(5) NOT NULL)",
+        "ALTER VSCHEMA ON member ADD VINDEX xxhash(id) USING xxhash",
+        "ALTER VSCHEMA ON member ADD VINDEX by_login(login) USING lookup_unique",
+    )
+    session = User(stage, f"ddl:{keyspace}.member").connect(keyspace)
+    session.run("ALTER TABLE member ADD note INT", "SET ddl_strategy = 'direct'", "ALTER TABLE member MODIFY login VARCHAR(20) NOT NULL")
+    owner.run("INSERT INTO member (id, login) VALUES (1, 'a longer name')")
+    session.run("TRUNCATE member")
+    owner.run("INSERT INTO member (id, login) VALUES (2, 'a longer name')")
+    with fails("1142"):
+        session.run("ALTER TABLE by_login_vitrail_lookup ADD note INT")
+
+
+@scenario(210)
+def a_lookup_table_may_be_named_like_its_vindex(stage: Stage) -> None:
+    keyspace, document = stage.keyspace(), vschema()
+    owner = stage.application(keyspace)
+    owner.run(*SCHEMA, *ROWS)
+    del document["tables"]["by_code"]
+    workflow = stage.shard(keyspace, document)
+    workflow.wait("ready")
+    workflow.switch_and_complete()
+    owner.run("INSERT INTO Orders (customer, code) VALUES (1, 201)")
+    equal(owner.column("SELECT customer FROM Orders WHERE code IN (201, 7) ORDER BY code"), [8, 1], "the rows by their lookup")

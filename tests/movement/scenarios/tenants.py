@@ -2,6 +2,7 @@
 
 import json
 import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
@@ -162,6 +163,8 @@ class Tenants:
             if "LOAD DATA" not in sql:
                 execution = bytes([COM_STMT_EXECUTE]) + struct.pack("<IBI", 1, 0, 1)
                 self.check(f"prepared {sql}", raw_answer(self.attack(self.own[0]), bytes([COM_STMT_PREPARE]) + sql.encode(), execution))
+        for table in plain.column("SHOW TABLES FROM information_schema"):
+            self.check(table, answer(plain, f"SELECT * FROM information_schema.{table}"))
         for session in (plain, sharded):
             self.check("what was copied", session.rows("SELECT note, @got FROM mine"))
             equal([it for it in session.column("SHOW TABLES") if it != "mine"], [], "the attacker's other tables")
@@ -270,3 +273,80 @@ def no_user_can_learn_the_xid_of_an_atomic_commit(stage: Stage) -> None:
     equal(["mine" in it for it in answers[:3]], [True, True, False], "whether XA RECOVER lists the user's own transaction")
     stranger.run("XA COMMIT 'mine'")
     equal(bank.check(), {30}, "the transfers")
+
+
+@scenario(206)
+def no_other_tenant_can_list_or_end_an_xa_transaction(stage: Stage) -> None:
+    theirs, own = stage.keyspace(), stage.keyspace()
+    owner, manager = User(stage, f"read,write,ddl:{theirs}"), User(stage, f"write:{theirs}").connect(theirs)
+    stranger = User(stage, f"read,write,ddl:{own}").connect(own, client_flag=CLIENT.MULTI_STATEMENTS, local_infile=True)
+    session = owner.connect(theirs, client_flag=CLIENT.MULTI_STATEMENTS)
+    session.run("CREATE TABLE t (i INT PRIMARY KEY)")
+    # The stranger has just used the same XID.
+    stranger.run("XA START 'order', 'b', 16", "XA END 'order', 'b', 16", "XA COMMIT 'order', 'b', 16 ONE PHASE")
+    answer(session, "XA START 0x6f72646572, 'b', 0x10; INSERT INTO t VALUES (1); XA END 'order', 'b', 16; XA PREPARE 'order', 'b', 16")
+    session.close()
+    equal([stranger.rows(it) for it in ("XA RECOVER", "XA RECOVER CONVERT XID")], [[], []], "what a stranger is shown")
+    stranger.run("SET character_set_results = utf16")
+    equal(stranger.rows("XA RECOVER"), [], "what a stranger is shown in UTF-16")
+    stranger.run("SET NAMES utf8mb4")
+    for sql in ("XA ROLLBACK 'order', 'b', 16", "DO 0; XA COMMIT X'6f72646572', b'1100010', 16.5", "/*!50000 XA ROLLBACK 'order', 'b', 16 */"):
+        contains(answer(stranger, sql), "1397")
+    contains(answer(stranger, "XA ROLLBACK 'order', 'b', 16; LOAD DATA LOCAL INFILE '/dev/null' INTO TABLE t"), "1235")
+    for asker in (manager, owner.connect(theirs), stage.application(theirs)):
+        equal([it[3] for it in asker.rows("XA RECOVER")], ["orderb"], "the prepared transactions")
+    manager.run("XA COMMIT 'order', 'b', 16")
+    session = owner.connect(theirs)
+    equal(session.column("SELECT i FROM t"), [1], "the rows")
+    session.run("SET SESSION TRANSACTION READ ONLY", "XA START 'read'", "SELECT * FROM t", "XA END 'read'", "XA COMMIT 'read' ONE PHASE")
+    equal({it[0] for it in session.rows("SHOW OPEN TABLES WHERE In_use >= 0")}, {theirs}, "the schemas of the open tables")
+    with fails("1142"):
+        stranger.run("CREATE PROCEDURE spy() BEGIN DO 0; SHOW OPEN TABLES; END")
+
+
+@scenario(207)
+def an_idle_xa_transaction_keeps_its_owner_through_a_switchover(stage: Stage) -> None:
+    theirs, own = stage.keyspace(), stage.keyspace()
+    owner, stranger = User(stage, f"read,write,ddl:{theirs}"), User(stage, f"write:{own}").connect(own)
+    session = owner.connect(theirs)
+    session.run("CREATE TABLE t (i INT PRIMARY KEY)", "XA START 'slow'", "INSERT INTO t VALUES (1)")
+    # Agents end the sessions of atomic commits that are idle for 30 s.
+    time.sleep(40)
+    session.run("XA END 'slow'", "XA PREPARE 'slow'")
+    stage.cluster.vtctl("replica-set", "switchover", MAIN)
+    equal(stranger.rows("XA RECOVER"), [], "what a stranger is shown")
+    with fails("1397"):
+        stranger.run("XA ROLLBACK 'slow'")
+    session = owner.connect(theirs)
+    session.run("XA COMMIT 'slow'")
+    equal(session.column("SELECT i FROM t"), [1], "the rows")
+    admin = stage.admin(stage.cluster.primary(MAIN))
+    until("the owner's row is deleted", lambda: not admin.rows("SELECT 1 FROM vitrail.commit_decisions WHERE participants LIKE '+owner%'"))
+
+
+@scenario(208)
+def an_agent_runs_no_function_of_a_user_for_itself(stage: Stage) -> None:
+    """The router cannot see into dynamic SQL, so a user can exchange a table and a view while an agent reads the table."""
+    cluster, keyspace = stage.cluster, stage.keyspace()
+    session = User(stage, f"admin:{keyspace}").connect(keyspace)
+    session.run(
+        DYNAMIC_SQL,
+        "CREATE TABLE callers (account VARCHAR(300) PRIMARY KEY)",
+        "CREATE FUNCTION note() RETURNS INT SQL SECURITY INVOKER NO SQL BEGIN INSERT IGNORE INTO callers VALUES (CURRENT_USER()); RETURN 1; END",
+        *(f"CREATE TABLE {it} (i INT PRIMARY KEY)" for it in ("t", "hidden")),
+        "INSERT INTO hidden VALUES (1)",
+        "CREATE SQL SECURITY INVOKER VIEW v AS SELECT i FROM hidden WHERE note() = 1",
+    )
+    admin = stage.admin(cluster.primary(MAIN))
+    workflow = stage.alter(keyspace, "t", "ADD j INT")
+    workflow.wait("ready")
+    # The workflow has read the change of a row and waits for its own table, while the user's table becomes a view.
+    admin.run("BEGIN", f"SELECT * FROM `{workflow.control}`.state FOR UPDATE")
+    session.run("INSERT INTO t VALUES (1)")
+    until("the workflow waits", lambda: admin.rows("SELECT 1 FROM performance_schema.data_lock_waits"))
+    session.run("CALL run('RENAME TABLE t TO gone, v TO t')")
+    admin.run("ROLLBACK")
+    seen = workflow.stopped()
+    workflow.finish("cancel")
+    equal(session.column("SELECT account FROM callers"), [], "the accounts that have run the function")
+    contains(seen, "replaced by a view")

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# security-checks.sh - the part `security` of hosts-test. h1 to h3 are the replica set main, h4 is only a router,
+# security-checks.sh - the parts `security` and `opt_in` of hosts-test. h1 to h3 are the replica set main, h4 is only a router,
 # and h5 and h6 are the replica set second.
 # shellcheck disable=SC2154,SC2034 # hosts-test sets and reads the variables that are not set or read here
 
@@ -56,6 +56,7 @@ security_is_the_default() {
     --port=15306 --ssl-mode=DISABLED --get-server-public-key --execute='DO 1' 2>&1 | grep -c 3159)"
   same "the router's host has only the app password" "0 0 1" "$(for name in admin replication app; do
     on_host h4 cat /etc/vitrail/credentials.toml | grep -cFf "$dir/inventory/secrets/$name" || true; done | xargs)"
+  same "the playbook makes vtctl refuse routers of another CA" ca.pem "$(readlink "$dir/inventory/pki/issued/operator-admin/router-ca.pem")"
   same "vtctl verifies the routers, with and without a tablet" "7 7" "$(for host in h1 h4; do
     VT_PASSWORD=$(secret user_app) vtctl sql --router "$(address_of "$host"):15306" --user app -e 'SELECT 7 AS n' 2>&1 | tail -n 1; done | xargs)"
 }
@@ -75,12 +76,14 @@ stream_from() {
 prepared_at() { as_root "$1" 'XA RECOVER' | wc -l; }
 
 # The impostor's certificate names the right addresses. Only its CA is another.
-become_impostors() {
-  local host
+issue_to_impostors() {
   rm -rf "$dir/other-pki"
   "$binaries/vtctl" pki --pki-dir "$dir/other-pki" init >/dev/null
   "$binaries/vtctl" pki --pki-dir "$dir/other-pki" issue agent impostor --host "$(address_of "$1")" --host "$(address_of "$2")" >/dev/null
   install -D -o 15306 -m 600 -t "$dir/shared/impostor" "$dir"/other-pki/issued/agent-impostor/*.pem
+}
+become_impostors() {
+  local host
   for host in "$@"; do
     show_certificate "$host" /mnt/shared/impostor
     as_root "$host" "SET GLOBAL general_log_file = '/var/lib/vitrail/agent/logins.log', GLOBAL general_log = ON"
@@ -92,6 +95,7 @@ security_refuses_another_ca() {
   local primary second replica other host xid
   primary=$(host_of_primary main) second=$(host_of_primary second) replica=$(a_replica) xid="'$(printf %032d 1)-1', 'main', 5657682"
   other=$(printf '%s\n' "${hosts[@]}" | grep -vx -e "$primary" -e "$replica")
+  issue_to_impostors "$primary" "$other"
   become_impostors "$primary" "$other"
 
   expect "a router refuses it" yes names_the_ca sql h4 "SELECT SLEEP(1) FROM lab.t"
@@ -116,6 +120,34 @@ security_refuses_another_ca() {
   same "the same log now shows logins" yes "$([ "$(logins_at "$primary")" -gt 0 ] && echo yes)"
   for host in "$primary" "$other"; do as_root "$host" "SET GLOBAL general_log = OFF"; done
   expect "the replica connects again" "ON YES" channel_of "$replica"
+}
+
+# A tablet without data is cloned only if the others no longer have the whole binary log.
+purge_logs() {
+  local host
+  for host in "$@"; do as_root "$host" "FLUSH LOCAL BINARY LOGS; DO SLEEP(3); PURGE BINARY LOGS BEFORE NOW()"; done
+}
+lose_data() { on_host "$1" "systemctl stop vt-agent vt-mysqld; rm -r /var/lib/vitrail/mysql; touch /var/lib/vitrail/agent/data-given-up"; }
+
+is_refused() { on_host "$1" "journalctl --unit=vt-agent --since=@$2 | grep -q 'error 1236'" && echo yes; }
+
+# The donor is the primary. A replica that it has refused waits 10 s before it clones, and the certificate changes meanwhile.
+security_refuses_a_donor() {
+  local donor recipient since
+  since=$(date +%s) donor=$(host_of_primary main) recipient=$(a_replica)
+  purge_logs "$donor"
+  lose_data "$recipient"
+  on_host "$donor" rm -f /var/lib/vitrail/agent/logins.log
+  issue_to_impostors "$donor" "$donor"
+  on_host "$recipient" systemctl start vt-mysqld vt-agent
+  expect "the primary lacks the logs that it needs" yes is_refused "$recipient" "$since"
+  become_impostors "$donor"
+  expect "a clone refuses it" yes names_the_ca logged "$recipient" 'the donor'
+  same "the recipient has begun no login" 0 "$(on_host "$donor" cat /var/lib/vitrail/agent/logins.log | grep -cF "$(address_of "$recipient")")"
+  show_certificate "$donor" /etc/vitrail/tls/agent
+  as_root "$donor" "SET GLOBAL general_log = OFF"
+  expect "with the right certificate, it is cloned" Completed as_root "$recipient" "SELECT state FROM performance_schema.clone_status"
+  expect "and replicates" "ON YES" channel_of "$recipient"
 }
 
 channel_of() {
@@ -150,12 +182,89 @@ security_changes_passwords() {
   expect_new_passwords "$replica" "${old[@]}"
 }
 
+# It has lost its data too, so it must be cloned from servers that have forgotten its passwords.
+security_misses_a_change() {
+  local down old new
+  old=("$(secret admin)" "$(secret replication)" "$(secret app)") down=$(a_replica)
+  purge_logs "${hosts[@]}"
+  lose_data "$down"
+  start_load h4
+  succeeds change-passwords --limit "!$down"
+  new=$(secret app)
+  on_host "$down" systemctl start vt-mysqld vt-agent
+  expect "the doctor names the host that missed the change" 1 doctor_says "passwords on zone1-10${down#h} differ"
+  succeeds site --limit "$down" --check
+  same "site.yml warns, and would keep its passwords" "yes 0" "$(book_said 'Run change-passwords.yml') $(changed_in_book)"
+  succeeds change-passwords
+  same "the second run only finishes the change" "$new" "$(secret app)"
+  expect_new_passwords "$down" "${old[@]}"
+  expect "$down replicates" "ON YES" channel_of "$down"
+  stop_load
+  no_errors
+}
+
+revoked() { vtctl certificate list -o json | grep -c -m1 stolen; }
+uses_revoked() {
+  vtctl certificate list -o json | json "[one['id'] in [gone['id'] for gone in it['revoked']] for one in it['connected'] if one['holder'] == '$1']"
+}
+
+# The certificate of the primary's host, which its agent, its router and its mysqld show.
+security_revokes_a_certificate() {
+  local primary issued
+  primary=$(host_of_primary main) && issued=$dir/inventory/pki/issued/agent-zone1-10${primary#h}
+  start_load h4 "$primary"
+  rm -rf "$dir/stolen" && cp -r "$issued" "$dir/stolen"
+  "$binaries/vtctl" pki --pki-dir "$dir/inventory/pki" rotate agent "zone1-10${primary#h}"
+  succeeds rotate-certificates
+  vtctl certificate revoke "$dir/stolen" --reason stolen
+  expect "the coordinators list the revocation" 1 revoked
+  expect "its agent is connected with another certificate" "[False]" uses_revoked "agent zone1-10${primary#h}"
+  expect "no agent is silent" 0 findings_of tablet-silent
+  same "mysqld shows the new certificate" "$(openssl x509 -noout -serial -in "$issued/certificate.pem")" \
+    "$(on_lan openssl s_client -starttls mysql -connect "$(address_of "$primary"):15206" </dev/null 2>/dev/null | openssl x509 -noout -serial)"
+  same "the primary has stayed" "$primary" "$(host_of_primary main)"
+  stop_load
+  no_errors
+}
+
 part_security() {
   local stage
+  "$scripts/need" openssl=openssl
   security_begins
-  for stage in is_the_default refuses_another_ca changes_passwords; do
+  for stage in is_the_default refuses_another_ca changes_passwords refuses_a_donor misses_a_change revokes_a_certificate; do
     step "security: ${stage//_/ }"
     "security_$stage"
   done
+  [ "$failed" = 0 ] || tell
+}
+
+settings_on() { on_host "$1" cat /etc/vitrail/agent.toml /etc/vitrail/my.cnf; }
+
+# The playbook of the last release sets up the cluster.
+part_opt_in() {
+  local routers=(h4) before
+  new_hosts 4
+  write_inventory
+  mkdir "$dir/released"
+  git -C "$repository" archive a7f4cc7e ansible systemd | tar -C "$dir/released" -xf -
+  playbook=$dir/released/ansible/site.yml play "$dir/first.log" >/dev/null || die "the released playbook failed; see $dir/first.log"
+  write_client_configuration
+  check_rollout
+  expect "a keyspace is created" lab create_keyspace
+  expect "the doctor names three weak settings" 3 findings_of weak-setting
+  start_load h4
+  before=$(settings_on h1)
+  succeeds site
+  same "site.yml leaves the settings as they are" "$before" "$(settings_on h1)"
+  expect "it takes the surplus passwords from the router" 2 findings_of weak-setting
+  no_errors
+  printf 'vitrail_server_tls=verify\nvitrail_tls_required=true\n' >>"$dir/inventory/hosts"
+  succeeds site
+  same "verification waits for the servers' certificates" "yes 1" "$(book_said 'not in effect yet') $(findings_of weak-setting)"
+  succeeds restart-mysqld
+  succeeds site
+  expect "the doctor finds no weak setting" 0 findings_of weak-setting
+  expect "a replica verifies its primary" "ON YES" channel_of "$(a_replica)"
+  stop_load
   [ "$failed" = 0 ] || tell
 }

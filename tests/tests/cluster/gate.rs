@@ -10,8 +10,8 @@ use vt_tests::cluster::{
 };
 
 use super::{
-    backups, create_keyspace, demo, failover, one_database, policy, sharded_changes, sharding,
-    succeeds, users,
+    backups, create_keyspace, demo, failover, one_database, policy, router_tls, sharded_changes,
+    sharding, succeeds, users,
 };
 
 /// Python packages are fetched at first.
@@ -66,6 +66,7 @@ mod one_set {
         queries_go_on_without_coordinators => failover::kill_coordinators,
         the_demo_refuses_a_cluster_that_is_not_its_own => demo::refuses_another_cluster,
         users_are_created_changed_and_dropped_under_their_sessions => users::come_and_go,
+        vtctl_verifies_routers => router_tls::vtctl_verifies_routers,
     }
 }
 
@@ -93,7 +94,7 @@ mod two_sets {
         a_sharded_keyspace_lies_on_two_replica_sets => sharding::lies_on_two_sets,
         a_sharded_keyspace_stays_right_through_a_failover => sharded_changes::stays_right,
         a_switch_that_loses_changes_is_reported => async |it| movement(it, &["180"]).await,
-        a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203"]).await,
+        a_tenant_cannot_reach_the_data_of_another => async |it| movement(it, &["200", "201", "202", "203", "206", "208"]).await,
         commits_on_two_replica_sets_are_atomic => async |it| movement(it, &["70"]).await,
         every_column_type_survives_an_online_alter_and_a_sharding => async |it| movement(it, &["17"]).await,
         every_kind_of_table_moves_there_and_back => async |it| movement(it, &["80"]).await,

@@ -32,6 +32,7 @@ mod on_call;
 mod one_database;
 mod operations;
 mod policy;
+mod router_tls;
 mod sessions;
 mod sharded_changes;
 mod sharding;
