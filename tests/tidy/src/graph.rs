@@ -2,7 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::source::{self, Import};
+use super::{
+    items::{Items, items},
+    source::{self, Import},
+    tokens::production_tokens,
+};
 
 /// The node for what a crate defines in its root file.
 pub const ROOT: &str = "lib";
@@ -10,7 +14,8 @@ pub const ROOT: &str = "lib";
 /// A source file that is compiled outside tests.
 pub struct File {
     pub path: String,
-    module: Vec<String>,
+    pub module: Vec<String>,
+    pub items: Items,
     imports: Vec<Import>,
 }
 
@@ -42,6 +47,7 @@ pub fn load(src: &str, read: impl Fn(&str) -> Option<String>) -> Result<Vec<File
         files.push(File {
             path,
             module,
+            items: items(&production_tokens(&text)),
             imports: source.imports,
         });
     }
@@ -121,6 +127,53 @@ pub fn cycles(edges: &[Edge]) -> Vec<String> {
         found.push(lines.join("\n"));
     }
     found
+}
+
+/// The groups of more than `size_max` modules in which each imports every other one, directly or through others.
+pub fn large_cycles(edges: &[Edge], size_max: usize) -> Vec<String> {
+    let modules: BTreeSet<&str> = edges.iter().map(|edge| edge.from.as_str()).collect();
+    let reached: BTreeMap<_, _> = modules
+        .iter()
+        .map(|&it| (it, reachable(edges, it)))
+        .collect();
+    let group_of = |start: &&str| -> Vec<&str> {
+        let leads_back = |it: &&str| reached.get(it).is_some_and(|it| it.contains(start));
+        reached[start].iter().copied().filter(leads_back).collect()
+    };
+    let groups: BTreeSet<Vec<&str>> = modules.iter().map(group_of).collect();
+    let describe = |group: &Vec<&str>| {
+        let inside = |edge: &&Edge| group.contains(&&*edge.from) && group.contains(&&*edge.to);
+        let mut imports = BTreeMap::new();
+        for Edge { from, to, location } in edges.iter().filter(inside) {
+            imports.entry((from, to)).or_insert(location);
+        }
+        let lines = imports
+            .iter()
+            .map(|((from, to), at)| format!("\n    {from} imports {to} at {at}"));
+        format!(
+            "an import cycle of {} modules, more than {size_max}; move what they share into a module below them:{}",
+            group.len(),
+            lines.collect::<String>()
+        )
+    };
+    groups
+        .iter()
+        .filter(|group| group.len() > size_max)
+        .map(describe)
+        .collect()
+}
+
+fn reachable<'a>(edges: &'a [Edge], start: &'a str) -> BTreeSet<&'a str> {
+    let (mut reached, mut waiting) = (BTreeSet::new(), vec![start]);
+    while let Some(module) = waiting.pop() {
+        let imported = edges.iter().filter(|edge| edge.from == module);
+        waiting.extend(
+            imported
+                .map(|edge| edge.to.as_str())
+                .filter(|&to| reached.insert(to)),
+        );
+    }
+    reached
 }
 
 /// A breadth-first search for the way from `start` back to it.
@@ -203,6 +256,23 @@ mod tests {
         ];
         assert!(cycles_in(&[], &texts).is_empty());
         assert_eq!(cycles_in(&["a".to_owned()], &texts).len(), 1);
+    }
+
+    #[test]
+    fn small_cycles_that_share_a_module_count_as_one_large_cycle() {
+        let edges = |pairs: &str| -> Vec<Edge> {
+            let edge = |pair: &str| Edge {
+                from: pair[..1].to_owned(),
+                to: pair[1..].to_owned(),
+                location: String::new(),
+            };
+            pairs.split(' ').map(edge).collect()
+        };
+        assert!(large_cycles(&edges("ab bc ca cd de ed"), 3).is_empty());
+        let found = large_cycles(&edges("ab bc ca cd dc de"), 3);
+        assert_eq!(found.len(), 1);
+        assert!(found[0].starts_with("an import cycle of 4 modules"));
+        assert!(!found[0].contains("d imports e"));
     }
 
     #[test]

@@ -1,12 +1,16 @@
-//! The import rules: no cycle between the top-level modules of any crate, and no import against
-//! a declared order of layers. Test code is exempt.
+//! The import rules: no cycle between the top-level modules of any crate, no large cycle in any folder, and no import
+//! against a declared order of layers. Test code is exempt.
 
 use std::{fs, path::Path};
 
 use super::{
     graph::{self, Edge, File},
     layers::{ACYCLIC_FOLDERS, LAYERS, Layers, SHARED_ROOTS, TOLERATED_IMPORTS},
+    methods,
 };
+
+/// The modules of one folder that may import each other, as the parts of a recursive parser do.
+const CYCLE_MODULES_MAX: usize = 3;
 
 pub fn violations(root: &Path) -> Vec<String> {
     let read = |path: &str| fs::read_to_string(root.join(path)).ok();
@@ -29,7 +33,13 @@ pub fn violations(root: &Path) -> Vec<String> {
         let (package, inside) = folder.split_once("/src").unwrap_or_default();
         let module: Vec<String> = inside.split('/').skip(1).map(str::to_owned).collect();
         match graph::load(&format!("{package}/src"), read) {
-            Ok(files) => found.extend(check_folder(folder, &files, &module)),
+            Ok(files) => {
+                found.extend(check_folder(folder, &files, &module));
+                if module.is_empty() {
+                    found.extend(large_cycles(&files));
+                    found.extend(methods::violations(&files));
+                }
+            }
             Err(path) => found.push(format!("{path}: cannot read this module's file")),
         }
     }
@@ -40,6 +50,16 @@ fn workspace_members(manifest: &str) -> impl Iterator<Item = &str> {
     let (_, rest) = manifest.split_once("\nmembers = [").unwrap_or_default();
     let (list, _) = rest.split_once(']').unwrap_or_default();
     list.split('"').skip(1).step_by(2)
+}
+
+/// Checks every folder below a crate's `src`.
+fn large_cycles(files: &[File]) -> Vec<String> {
+    let mut found = Vec::new();
+    for parent in files.iter().filter(|file| !file.module.is_empty()) {
+        let cycles = graph::large_cycles(&graph::edges(files, &parent.module), CYCLE_MODULES_MAX);
+        found.extend(cycles.iter().map(|it| format!("{}: {it}", parent.path)));
+    }
+    found
 }
 
 fn check_folder(folder: &str, files: &[File], module: &[String]) -> Vec<String> {

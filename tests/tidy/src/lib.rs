@@ -1,5 +1,5 @@
-//! Rules for the source tree: layout, lengths, import order, opening comments and purity. Each rule returns its
-//! violations as `file:line: message`.
+//! Rules for the source tree: layout, lengths, sizes of types, imports, opening comments and purity. Each rule
+//! returns its violations as `file:line: message`.
 
 use std::{
     fs,
@@ -8,7 +8,9 @@ use std::{
 
 mod graph;
 mod imports;
+mod items;
 mod layers;
+mod methods;
 mod source;
 pub mod starts;
 mod test_rules;
