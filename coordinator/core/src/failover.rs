@@ -6,6 +6,7 @@
 pub mod candidate;
 pub mod classes;
 pub mod copying;
+pub mod departure;
 pub mod drain;
 pub mod durability;
 pub mod engines;
@@ -19,6 +20,7 @@ pub mod phase;
 pub mod raising;
 pub mod restored;
 pub mod revoke;
+pub mod switchover;
 pub mod table;
 pub mod timeline;
 pub mod writes;

@@ -15,7 +15,7 @@ use crate::{
     event::Now,
     failover::{
         Situation,
-        phase::switching::{approaching, best_fit, fit},
+        switchover::{approaching, best_fit, fit},
         table::{PhaseName, Trigger},
         timeline,
     },

@@ -10,7 +10,7 @@ use vt_proto::{
     topology::{Phase, Tablet},
 };
 
-use super::{Situation, drain::departure, engines::lacking, restored};
+use super::{Situation, departure::departure, engines::lacking, restored};
 use crate::failover::durability;
 use crate::log::format;
 

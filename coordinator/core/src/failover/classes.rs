@@ -8,7 +8,7 @@ use super::{
     copying::WAITING_MS,
     evidence::{RESTART_PATIENCE_MS, UNRESPONSIVE_MS},
     leaving::{LOST_MS, STEP_MS},
-    phase::switching::SWITCHOVER_MS,
+    switchover::SWITCHOVER_MS,
     writes::{
         BAD_DISK_MS, CUT_OFF_MS, HANDOVER_PAUSE_MS, HANGING_MS, SATURATED_MS, SATURATED_PAUSE_MS,
         UNACKNOWLEDGED_MS,

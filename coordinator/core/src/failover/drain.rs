@@ -2,45 +2,16 @@
 //! another tablet can take over. If none can, the primary stays and the reason is reported. A failover chooses a
 //! drained tablet only if no other has all transactions.
 
-use std::fmt;
-
 use vt_proto::{audit::EventKind, ids::TabletAlias};
 
 use super::{
     Situation, Verdict,
-    phase::switching::{SWITCHOVER_MS, begin, fit},
+    departure::{Departure, departure},
+    switchover::{SWITCHOVER_MS, begin, fit},
     table::Trigger,
     writes::HANDOVER_PAUSE_MS,
 };
 use crate::log::pending_schema::is_under_way;
-
-/// Why a tablet is not to be primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Departure {
-    /// Its host is to be maintained.
-    Drained,
-    /// Its guard was told to end mysqld, and waits for some seconds.
-    Stopping,
-}
-
-impl fmt::Display for Departure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Drained => "drained",
-            Self::Stopping => "about to be stopped",
-        })
-    }
-}
-
-/// Whether a tablet is not to be primary, and why.
-pub fn departure(situation: &Situation<'_>, alias: &TabletAlias) -> Option<Departure> {
-    if situation.state.drains.contains_key(alias) {
-        return Some(Departure::Drained);
-    }
-    let report = situation.answer(alias);
-    let is_stopping = report.is_some_and(|report| report.stop_asked);
-    is_stopping.then_some(Departure::Stopping)
-}
 
 /// The hand-over of a drained primary, if somebody can take over.
 pub fn hand_over(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Verdict> {

@@ -10,7 +10,7 @@ use super::{
     Situation, Verdict,
     candidate::prospect,
     evidence::{Death, repeated},
-    phase::switching::take_back,
+    switchover::take_back,
     table::Trigger,
     writes,
 };

@@ -19,7 +19,7 @@ use vt_proto::{
 use super::{
     Situation, Verdict,
     evidence::{Death, EXCUSED_MS, ackers_hear_nothing, is_starved, witnesses},
-    phase::switching::begin,
+    switchover::begin,
     table::Trigger,
 };
 use crate::health::TabletHealth;

@@ -1,7 +1,7 @@
 //! Tests of draining hosts: when a primary switches over, to which tablet, and when it stays.
 
 use super::*;
-use crate::failover::phase::switching::SWITCHOVER_MS;
+use crate::failover::switchover::SWITCHOVER_MS;
 
 fn drain(stage: &mut Stage, indexes: &[u32], drained: bool) -> Result<Revision, Refusal> {
     let aliases: Vec<TabletAlias> = indexes.iter().map(|index| alias(*index)).collect();

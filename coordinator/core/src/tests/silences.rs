@@ -1,7 +1,7 @@
 //! Tests of when a silent primary counts as dead, and when the cause may be elsewhere.
 
 use super::{decisions::said, records::ask_for, *};
-use crate::failover::phase::switching::SWITCHOVER_MS;
+use crate::failover::switchover::SWITCHOVER_MS;
 
 #[test]
 fn silence_needs_two_witnesses() {
