@@ -162,7 +162,7 @@ impl Ledger {
                 plan.base.id
             ));
         }
-        let (last_write, next_write) = Box::pin(store.writes_around(&plan, schemas)).await?;
+        let (last_write, next_write) = Box::pin(plan.writes_around(&store, schemas)).await?;
         // An operator who named the transaction to stop before must see that one.
         let next_write =
             next_write.filter(|_| !matches!(aim, Aim::At(Moment::Before(_)) | Aim::Find(_)));

@@ -63,7 +63,7 @@ impl Draft {
     async fn marks(&self, excerpt: &Excerpt) -> anyhow::Result<(Vec<GtidSet>, Log)> {
         let mut finder = Finder::default();
         let take = |segment: &_, counted: &_| finder.take(segment, counted);
-        Box::pin(self.store.read_excerpt(excerpt, take)).await?;
+        Box::pin(excerpt.read(&self.store, take)).await?;
         let (gtids, marks): (Vec<_>, Vec<_>) = finder.finish()?.into_iter().unzip();
         let restored = gtids
             .iter()
@@ -224,9 +224,8 @@ impl Search<'_> {
     async fn read(&mut self, window: (u64, u64)) -> anyhow::Result<Option<Reading>> {
         let (mut excerpts, mut may_have_marks) = (BySet::new(), false);
         for (set, draft) in &self.drafts {
-            let excerpt = draft.store.excerpt(&draft.plan.shelf, window).await?;
-            may_have_marks =
-                may_have_marks || draft.store.excerpt_has(&excerpt, may_be_mark).await?;
+            let excerpt = Excerpt::find(&draft.store, &draft.plan.shelf, window).await?;
+            may_have_marks = may_have_marks || excerpt.has(&draft.store, may_be_mark).await?;
             excerpts.insert(set.clone(), excerpt);
         }
         // All or none are read: the index does not show a prepare without a receipt.

@@ -1,7 +1,7 @@
 //! Plans a restore: turns a point in time into an exact GTID set, and picks the backup and the archive segments that
 //! reach it. It writes nothing.
 
-mod around;
+mod excerpt;
 mod pattern;
 mod search;
 mod writes;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use vt_proto::gtid::GtidSet;
 
-pub use self::around::Excerpt;
+pub use self::excerpt::Excerpt;
 use crate::{
     error::{Result, StoreError, unless_lost},
     gtid_text,

@@ -28,9 +28,13 @@ pub struct Excerpt {
     counted: Vec<GtidSet>,
 }
 
-impl Store {
-    pub async fn excerpt(&self, shelf: &Shelf, (from_us, until_us): (u64, u64)) -> Result<Excerpt> {
-        let history = self.history(shelf).await?;
+impl Excerpt {
+    pub async fn find(
+        store: &Store,
+        shelf: &Shelf,
+        (from_us, until_us): (u64, u64),
+    ) -> Result<Excerpt> {
+        let history = store.history(shelf).await?;
         let stretches = || history.stretches.iter();
         let mut excerpt = Excerpt {
             archived_until_us: stretches().map(|it| it.until_us).max().unwrap_or(0),
@@ -44,10 +48,10 @@ impl Store {
             if stretch.until_us < from_us {
                 continue;
             }
-            let first = self
+            let first = store
                 .first_segment(stretch, |head| head.until_us >= from_us)
                 .await?;
-            let last = self
+            let last = store
                 .first_segment(stretch, |head| head.until_us > until_us)
                 .await?;
             if index > 0 && first == stretch.first {
@@ -71,13 +75,12 @@ impl Store {
     }
 
     /// Whether `is_wanted` accepts one of its transactions. This reads only the indexes.
-    pub async fn excerpt_has(
+    pub async fn has(
         &self,
-        excerpt: &Excerpt,
+        store: &Store,
         is_wanted: impl Fn(&Transaction) -> bool,
     ) -> Result<bool> {
-        let indexes =
-            stream::iter(excerpt.names.clone()).map(|(name, _)| Box::pin(self.index(name)));
+        let indexes = stream::iter(self.names.clone()).map(|(name, _)| Box::pin(store.index(name)));
         let mut indexes = indexes.buffered(INDEXES_AT_ONCE);
         while let Some((_, transactions)) = indexes.try_next().await? {
             if transactions.iter().any(&is_wanted) {
@@ -88,19 +91,20 @@ impl Store {
     }
 
     /// Gives `take` the segments in order, each with the transactions of its stream that no failover has discarded.
-    pub async fn read_excerpt(
+    pub async fn read(
         &self,
-        excerpt: &Excerpt,
+        store: &Store,
         mut take: impl FnMut(&Segment, &GtidSet),
     ) -> Result<()> {
-        let read =
-            |(name, index)| async move { Box::pin(self.segment(name)).await.map(|it| (it, index)) };
-        let mut segments = stream::iter(excerpt.names.clone())
+        let read = |(name, index)| async move {
+            Box::pin(store.segment(name)).await.map(|it| (it, index))
+        };
+        let mut segments = stream::iter(self.names.clone())
             .map(read)
             .buffered(SEGMENTS_AT_ONCE);
         while let Some((segment, index)) = segments.try_next().await? {
             let index: usize = index;
-            take(&segment, &excerpt.counted[index]);
+            take(&segment, &self.counted[index]);
         }
         Ok(())
     }

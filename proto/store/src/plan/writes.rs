@@ -24,20 +24,20 @@ fn is_write(transaction: &Transaction, schemas: &[String]) -> bool {
     })
 }
 
-impl Store {
+impl Plan {
     /// The last write to `schemas` (empty: any) that the plan restores, and the first that it leaves out. None where there is none
     /// nearby, or a segment on the way is lost.
     pub async fn writes_around(
         &self,
-        plan: &Plan,
+        store: &Store,
         schemas: &[String],
     ) -> Result<(Option<Transaction>, Option<Transaction>)> {
-        if !plan.exact {
+        if !self.exact {
             return Ok((None, None));
         }
-        let history = self.history(&plan.shelf).await?;
-        let last = Box::pin(self.nearest_write(&history, plan, schemas, true)).await;
-        let next = Box::pin(self.nearest_write(&history, plan, schemas, false)).await;
+        let history = store.history(&self.shelf).await?;
+        let last = Box::pin(self.nearest_write(&history, store, schemas, true)).await;
+        let next = Box::pin(self.nearest_write(&history, store, schemas, false)).await;
         Ok((
             unless_lost(last, &mut Vec::new())?.flatten(),
             unless_lost(next, &mut Vec::new())?.flatten(),
@@ -47,20 +47,20 @@ impl Store {
     async fn nearest_write(
         &self,
         history: &History,
-        plan: &Plan,
+        store: &Store,
         schemas: &[String],
         backwards: bool,
     ) -> Result<Option<Transaction>> {
         let (mut budget, count) = (SEGMENTS_MAX, history.stretches.len());
         for step in 0..count {
             let stretch = &history.stretches[if backwards { count - 1 - step } else { step }];
-            let restored = common(&stretch.holds(), &plan.target);
+            let restored = common(&stretch.holds(), &self.target);
             let left_out = stretch.holds().subtract(&restored);
             let wanted = if backwards { &restored } else { &left_out };
             if wanted.is_empty() || budget == 0 {
                 continue;
             }
-            let start = self
+            let start = store
                 .first_segment(stretch, |head| match backwards {
                     true => head.after.contains(wanted),
                     false => !common(&head.after, wanted).is_empty(),
@@ -73,7 +73,7 @@ impl Store {
             };
             budget -= numbers.len();
             let read = |number: u64| async move {
-                let (_, transactions) = Box::pin(self.index(stretch.name(number))).await?;
+                let (_, transactions) = Box::pin(store.index(stretch.name(number))).await?;
                 let mut writes = transactions
                     .into_iter()
                     .filter(|it| is_write(it, schemas) && wanted.contains(&it.gtid));

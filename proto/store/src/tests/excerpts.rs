@@ -26,14 +26,16 @@ async fn an_excerpt_has_no_later_stream_and_knows_its_gaps() {
         ((65, 200), "A:61-90", ""),
     ] {
         let times = (from * 1_000_000, until * 1_000_000);
-        let excerpt = bed.store.excerpt(&bed.shelf, times).await.unwrap();
+        let excerpt = crate::Excerpt::find(&bed.store, &bed.shelf, times)
+            .await
+            .unwrap();
         let mut found = GtidSet::new();
         let take = |segment: &Segment, _: &GtidSet| {
             for entry in &segment.entries {
                 found = found.union(&entry.transaction.gtid);
             }
         };
-        bed.store.read_excerpt(&excerpt, take).await.unwrap();
+        excerpt.read(&bed.store, take).await.unwrap();
         assert_eq!((found, excerpt.missing), (set(read), set(missing)));
         assert_eq!(excerpt.archived_until_us, 90_000_000);
     }

@@ -389,7 +389,7 @@ async fn a_plan_names_the_writes_on_both_sides_of_the_probes() {
     let names = archive_of(&bed, rows.collect()).await;
     let plan = bed.plan(at(35)).await.unwrap();
     let around = async |schemas: &[String]| {
-        let (last, next) = bed.store.writes_around(&plan, schemas).await.unwrap();
+        let (last, next) = plan.writes_around(&bed.store, schemas).await.unwrap();
         [last, next].map(|it| it.map(|it| it.time_us / 1_000_000))
     };
     assert_eq!(around(&["shop".to_owned()]).await, [Some(5), Some(62)]);
