@@ -5,6 +5,7 @@
 //! faults are injected, and no safety property may be violated. Then all faults are repaired, and within
 //! [`LIVENESS_MS`] one primary must serve and all other tablets must replicate from it.
 
+mod ackers;
 mod agents;
 mod coordinators;
 mod deposed;

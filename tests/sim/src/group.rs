@@ -7,13 +7,16 @@
 //! `sim` the agents are.
 
 mod client;
+mod client_loop;
 mod disk;
 mod end;
 mod faults;
 mod host;
+mod host_loop;
 mod judge;
 mod network;
 mod operator;
+mod operator_loop;
 mod sabotage;
 mod serve;
 mod stalled;

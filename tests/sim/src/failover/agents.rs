@@ -11,12 +11,13 @@ use vt_proto::{
 };
 
 use super::{
+    ackers,
     coordinators::MEMBERS,
     effects::local_effect,
     host::{Agent, Life, goal_word, result_word},
     mysqld::What,
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{Happening, World, host_at, node},
 };
 
 /// Agents report this often when nothing changes.
@@ -94,7 +95,7 @@ impl World {
             .epochs
             .agent(host, persisted.promised, persisted.generation);
         self.check(result);
-        let ackers = self.ackers_seen(host);
+        let ackers = ackers::ackers_seen(&self.hosts, host);
         let thought = self.hosts[host].think(self.now_ms, ackers, self.sabotage);
         let Some((action, report)) = thought else {
             return;
@@ -155,7 +156,7 @@ impl World {
         agent.reported_ms = now_ms;
         agent.last_report = Some(report.clone());
         let life = self.members[member].life;
-        let node = self.node(host);
+        let node = node(host);
         for at_ms in self.network.stream_arrivals(now_ms, node, member) {
             let report = Box::new(report.clone());
             self.at(
@@ -173,7 +174,7 @@ impl World {
 
     /// Connects to a member that says that it leads; leaves one that ended or does not answer.
     fn keep_uplink(&mut self, host: usize) {
-        let node = self.node(host);
+        let node = node(host);
         let Some(agent) = &mut self.hosts[host].agent else {
             return;
         };
@@ -474,8 +475,8 @@ impl World {
         may_lose: &GtidSet,
         followed: Option<&str>,
     ) -> Result<(), String> {
-        let source = self.host_at(donor);
-        let reachable = self.network.connected(self.node(host), self.node(source));
+        let source = host_at(donor);
+        let reachable = self.network.connected(node(host), node(source));
         if !reachable
             || !self.hosts[source].is_working(self.now_ms)
             || self.hosts[host].life != Life::Up
@@ -484,7 +485,7 @@ impl World {
         }
         let run = &self.hosts[source].mysqld.run;
         // It waits for whatever waits, which is no matter while acknowledgements come.
-        if !run.waiters.is_empty() && self.ackers_of(source) < run.acks as usize {
+        if !run.waiters.is_empty() && ackers::ackers_of(&self.hosts, source) < run.acks as usize {
             return Err("the donor's transactions wait for acknowledgements".to_owned());
         }
         let donor = self.hosts[source].mysqld.clone();

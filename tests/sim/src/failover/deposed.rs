@@ -2,7 +2,7 @@
 
 use vt_proto::{report::WriteCause, topology::Phase};
 
-use super::world::World;
+use super::world::{World, node};
 use crate::check::Violation;
 
 impl World {
@@ -60,7 +60,7 @@ impl World {
 
     fn is_well(&self, host: usize) -> bool {
         let state = &self.hosts[host];
-        let node = self.node(host);
+        let node = node(host);
         let uplink = state.agent.as_ref().and_then(|agent| agent.uplink);
         let uplink = uplink.map(|(member, _)| member);
         // An agent stays with a coordinator that stands still while another leads.

@@ -6,8 +6,8 @@ use vt_proto::report::{DiskProbe, DiskState, ThreadState, WriteCause, WriteFailu
 use super::{
     faults::{Fault, Focus, Kind},
     host::Host,
-    mysqld::{Transaction, What},
-    world::{Happening, World},
+    mysqld::What,
+    world::{Happening, World, host_at},
 };
 use crate::random::Random;
 
@@ -26,52 +26,6 @@ const WRITES_GO_ON_MS: u64 = 5_000;
 const ORDERS_LOST_MS: u64 = 3_000;
 /// Of a hundred writes to a server with too much to do.
 const SATURATED_PERCENT_LOST: u64 = 90;
-
-/// What a host's disk and mysqld suffer from.
-#[derive(Clone, Debug)]
-pub struct Suffering {
-    pub disk: DiskState,
-    /// Since when the block that the agent writes hangs.
-    block_since_ms: u64,
-    /// Since when the row that the agent writes hangs.
-    row_since_ms: u64,
-    pub saturated: bool,
-    /// The agent's own directory lies on mysqld's disk.
-    shared: bool,
-    /// The fault that all this comes from.
-    by: Option<usize>,
-    /// Commits that are not in the binary log yet.
-    hanging: Vec<What>,
-    /// The commit that waits for acknowledgements at the head of the queue, and since when.
-    head: Option<(Transaction, u64)>,
-}
-
-impl Suffering {
-    /// From nothing.
-    pub fn none(shared: bool) -> Self {
-        Self {
-            disk: DiskState::Good,
-            block_since_ms: 0,
-            row_since_ms: 0,
-            saturated: false,
-            shared,
-            by: None,
-            hanging: Vec::new(),
-            head: None,
-        }
-    }
-
-    /// What is written to the disk hangs.
-    pub fn has_bad_disk(&self) -> bool {
-        self.disk != DiskState::Good
-    }
-
-    /// The process is gone, and what hung in it.
-    pub fn mysqld_ends(&mut self) {
-        self.hanging.clear();
-        self.head = None;
-    }
-}
 
 impl Host {
     /// A commit that does not get into the binary log. True if the disk is such that it hangs.
@@ -260,7 +214,7 @@ impl World {
         let follows = |host: &Host| {
             let replication = host.mysqld.replication.as_ref();
             replication.is_some_and(|r| {
-                r.io == ThreadState::On && r.acknowledges && self.host_at(&r.source) == primary
+                r.io == ThreadState::On && r.acknowledges && host_at(&r.source) == primary
             })
         };
         let well = self.hosts.iter().filter(|host| host.index != primary);

@@ -7,7 +7,7 @@ use vt_proto::topology::Phase;
 use super::{
     coordinators::MEMBERS,
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{Happening, World, host_at, node},
 };
 
 /// Without a leader that can commit for so long, another is elected.
@@ -91,7 +91,7 @@ impl World {
                         continue;
                     };
                     let life = self.hosts[host].agent_lives;
-                    let node = self.node(host);
+                    let node = node(host);
                     for at_ms in self.network.stream_arrivals(self.now_ms, member, node) {
                         let desired = desired.clone();
                         self.at(
@@ -108,7 +108,7 @@ impl World {
                 Effect::PublishRouting(update) => {
                     self.check_routing(&update.snapshot);
                     for host in 0..self.hosts.len() {
-                        let node = self.node(host);
+                        let node = node(host);
                         if let Some(at_ms) = self.network.arrival(self.now_ms, member, node) {
                             let update = update.clone();
                             self.at(at_ms, Happening::RoutingArrives { host, update });
@@ -308,7 +308,7 @@ impl World {
                 !replication.is_some_and(|r| {
                     r.io == ThreadState::On
                         && r.sql == ThreadState::On
-                        && self.host_at(&r.source) == primary
+                        && host_at(&r.source) == primary
                 })
             })?;
         let says = self.hosts[behind]

@@ -17,10 +17,10 @@ use vt_proto::{
 };
 
 use super::{
-    disk::Suffering,
-    mysqld::{Mysqld, uuid},
+    mysqld::{Mysqld, Transaction, What, uuid},
     sabotage::{Claimed, Sabotage, Turn, pretend_drained},
 };
+use vt_proto::report::DiskState;
 
 /// Those who acknowledge to a mysqld, as it knows them.
 #[derive(Clone, Copy, Debug, Default)]
@@ -338,5 +338,51 @@ pub(super) fn result_word(outcome: &Result<(), String>) -> String {
     match outcome {
         Ok(()) => "done".to_owned(),
         Err(error) => format!("failed: {error}"),
+    }
+}
+
+/// What a host's disk and mysqld suffer from.
+#[derive(Clone, Debug)]
+pub struct Suffering {
+    pub disk: DiskState,
+    /// Since when the block that the agent writes hangs.
+    pub block_since_ms: u64,
+    /// Since when the row that the agent writes hangs.
+    pub row_since_ms: u64,
+    pub saturated: bool,
+    /// The agent's own directory lies on mysqld's disk.
+    pub shared: bool,
+    /// The fault that all this comes from.
+    pub by: Option<usize>,
+    /// Commits that are not in the binary log yet.
+    pub hanging: Vec<What>,
+    /// The commit that waits for acknowledgements at the head of the queue, and since when.
+    pub head: Option<(Transaction, u64)>,
+}
+
+impl Suffering {
+    /// From nothing.
+    pub fn none(shared: bool) -> Self {
+        Self {
+            disk: DiskState::Good,
+            block_since_ms: 0,
+            row_since_ms: 0,
+            saturated: false,
+            shared,
+            by: None,
+            hanging: Vec::new(),
+            head: None,
+        }
+    }
+
+    /// What is written to the disk hangs.
+    pub fn has_bad_disk(&self) -> bool {
+        self.disk != DiskState::Good
+    }
+
+    /// The process is gone, and what hung in it.
+    pub fn mysqld_ends(&mut self) {
+        self.hanging.clear();
+        self.head = None;
     }
 }

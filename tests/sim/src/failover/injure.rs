@@ -12,14 +12,35 @@ use super::{
     coordinators::MEMBERS,
     faults::{Fault, Kind},
     host::Life,
-    mysqld::{Replication, What},
+    mysqld::{Replication, Transaction, What},
     network::Node,
+    sabotage::Sabotage,
     sharded,
-    world::{Happening, World},
+    world::{Happening, World, node},
 };
 use crate::check::acked_writes::STRANGERS;
+use vt_agent_core::Action;
 
 impl World {
+    /// What a sabotaged shell does before an action. Returns what clients are told OK for.
+    pub(super) fn spoil_action(&mut self, host: usize, action: &Action) -> Vec<Transaction> {
+        let state = &mut self.hosts[host];
+        match (self.sabotage, action) {
+            (Some(Sabotage::CleanShutdown), Action::KillMysqld) if state.life == Life::Up => {
+                state.mysqld.release_without_acknowledgement()
+            }
+            (Some(Sabotage::MoveUndrained), Action::RepointChannel { .. }) => {
+                if let Some(replication) = &mut state.mysqld.replication {
+                    replication.sql = ThreadState::Off;
+                }
+                // Nor does it know that anything is at risk.
+                state.persisted.replaced = false;
+                Vec::new()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     pub(super) fn fault_begins(&mut self, index: usize) {
         let fault = self.faults[index].clone();
         if self.healed_ms.is_some() {
@@ -112,9 +133,9 @@ impl World {
                 .collect()
         };
         match kind {
-            Kind::IsolateHost { host } => both(self.node(*host), &mut (0..nodes)),
-            Kind::CutFromCoordinators { host } => both(self.node(*host), &mut (0..MEMBERS)),
-            Kind::CutFromTablets { host } => both(self.node(*host), &mut (MEMBERS..nodes)),
+            Kind::IsolateHost { host } => both(node(*host), &mut (0..nodes)),
+            Kind::CutFromCoordinators { host } => both(node(*host), &mut (0..MEMBERS)),
+            Kind::CutFromTablets { host } => both(node(*host), &mut (MEMBERS..nodes)),
             Kind::IsolateCoordinator { member } => both(*member, &mut (0..nodes)),
             Kind::CutOneWay { from, to } => vec![(*from, *to)],
             _ => Vec::new(),

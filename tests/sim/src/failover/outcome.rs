@@ -1,14 +1,19 @@
 //! The result that a simulation reports when its run ends.
 
-use vt_proto::topology::AuditEvent;
-
-use super::{plan::Seen, world::World};
-use crate::stories::Outcome;
+use super::{
+    plan::{Plan, Seen},
+    world::{self, World},
+};
+use crate::stories::{Outcome, Story, Telling};
 
 impl World {
     pub(super) fn outcome(self) -> Outcome<Seen> {
-        let locked_out = self.locked_out();
-        let deleted = self.events_of("tablet.deleted").count();
+        let events = || self.committed.events.iter().map(|(_, event)| event);
+        let removals = events().filter(|it| it.kind == "acker.removed");
+        let locked_out = removals
+            .filter(|it| it.message.contains("locked out"))
+            .count();
+        let deleted = events().filter(|it| it.kind == "tablet.deleted").count();
         let promised = self.hosts.iter().map(|host| host.persisted.promised.0);
         Outcome {
             seen: Seen {
@@ -27,15 +32,16 @@ impl World {
             faults: self.faults.len(),
         }
     }
+}
 
-    fn events_of(&self, kind: &str) -> impl Iterator<Item = &AuditEvent> {
-        let events = self.committed.events.iter().map(|(_, event)| event);
-        events.filter(move |event| event.kind == kind)
+impl Story for Plan {
+    type Seen = Seen;
+
+    fn telling(&mut self) -> &mut Telling {
+        &mut self.telling
     }
 
-    fn locked_out(&self) -> usize {
-        self.events_of("acker.removed")
-            .filter(|event| event.message.contains("locked out"))
-            .count()
+    fn run(&self) -> Outcome<Seen> {
+        world::run(self)
     }
 }

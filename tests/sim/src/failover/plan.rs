@@ -1,7 +1,7 @@
 //! The parameters of a simulated cluster, and the counters of a run.
 
-use super::{Focus, Sabotage, world};
-use crate::stories::{Outcome, Story, Telling};
+use super::{Focus, Sabotage};
+use crate::stories::Telling;
 
 /// What to run.
 #[derive(Clone, Debug)]
@@ -27,18 +27,6 @@ impl Plan {
             read_only: false,
             sharded: false,
         }
-    }
-}
-
-impl Story for Plan {
-    type Seen = Seen;
-
-    fn telling(&mut self) -> &mut Telling {
-        &mut self.telling
-    }
-
-    fn run(&self) -> Outcome<Seen> {
-        world::run(self)
     }
 }
 

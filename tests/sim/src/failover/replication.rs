@@ -10,10 +10,11 @@ use vt_proto::{
 };
 
 use super::{
-    host::{Ackers, Host, Life},
+    ackers,
+    host::Life,
     mysqld::{Transaction, What},
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{Happening, World, host_at, node},
 };
 use crate::check::Violation;
 
@@ -44,8 +45,8 @@ impl World {
             return;
         };
         let (io, heard_ms, tried_ms) = (replication.io, replication.heard_ms, replication.tried_ms);
-        let source = self.host_at(&replication.source);
-        let reachable = self.network.connected(self.node(host), self.node(source));
+        let source = host_at(&replication.source);
+        let reachable = self.network.connected(node(host), node(source));
         let refuses = reachable && !self.hosts[source].has_process();
         let answers = reachable && self.hosts[source].is_working(self.now_ms);
         let late = self.now_ms.saturating_sub(heard_ms) > NET_TIMEOUT_MS;
@@ -153,7 +154,7 @@ impl World {
             let replication = self.hosts[host].mysqld.replication.as_ref();
             let is_connected = replication.is_some_and(|it| {
                 it.io == ThreadState::On
-                    && self.host_at(&it.source) == source
+                    && host_at(&it.source) == source
                     && accounts.contains(&self.hosts[host].account)
             });
             if is_connected {
@@ -195,7 +196,7 @@ impl World {
         let have = mysqld.received.union(&replication.sent);
         let transactions = self.hosts[source].mysqld.to_send(&have, BATCH);
         let connection = replication.connection;
-        let (from, to) = (self.node(source), self.node(host));
+        let (from, to) = (node(source), node(host));
         let (mut sent, mut order) = (replication.sent.clone(), replication.sent_count);
         for transaction in &transactions {
             let Some(at_ms) = self.network.connection_arrival(now_ms, from, to) else {
@@ -266,7 +267,7 @@ impl World {
             );
             return;
         }
-        if !self.network.passes(self.node(source), self.node(host)) {
+        if !self.network.passes(node(source), node(host)) {
             self.disconnect(host);
             return;
         }
@@ -281,7 +282,7 @@ impl World {
     }
 
     fn send_ack(&mut self, replica: usize, source: usize, transaction: Transaction) {
-        let (from, to) = (self.node(replica), self.node(source));
+        let (from, to) = (node(replica), node(source));
         let incarnation = self.hosts[source].incarnation;
         let connection = self.connection_of(replica);
         self.acknowledgements.gave(replica, &transaction.gtid());
@@ -316,7 +317,7 @@ impl World {
         transaction: Transaction,
     ) {
         let is_broken = connection != self.connection_of(replica)
-            || !self.network.passes(self.node(replica), self.node(source));
+            || !self.network.passes(node(replica), node(source));
         if is_broken && self.random.chance(50) {
             self.note(|| {
                 format!(
@@ -408,40 +409,11 @@ impl World {
             .filter(|host| {
                 let state = &self.hosts[*host];
                 let run = &state.mysqld.run;
-                let ackers = self.ackers_of(*host);
+                let ackers = ackers::ackers_of(&self.hosts, *host);
                 let enough = !run.source_semi_sync || ackers >= run.acks as usize;
                 state.has_process() && !run.read_only && enough
             })
             .collect()
-    }
-
-    /// What `source` knows of those over whose connections it gets acknowledgements now.
-    pub(super) fn ackers_seen(&self, source: usize) -> Ackers {
-        let known = self.hosts[source].mysqld.run.ackers.iter();
-        let newest = known
-            .filter(|(host, _)| self.acknowledges(&self.hosts[**host], source, ThreadState::On))
-            .map(|(_, connection)| *connection)
-            .max();
-        Ackers {
-            count: self.ackers_of(source) as u32,
-            newest,
-        }
-    }
-
-    pub(super) fn ackers_of(&self, source: usize) -> usize {
-        let on = |host: &&Host| self.acknowledges(host, source, ThreadState::On);
-        self.hosts.iter().filter(on).count()
-    }
-
-    fn is_locked_out(&self, host: &Host, source: usize) -> bool {
-        self.hosts[source].mysqld.accounts.get(&host.account) != Some(&false)
-    }
-
-    fn acknowledges(&self, host: &Host, source: usize, io: ThreadState) -> bool {
-        let replication = host.mysqld.replication.as_ref();
-        host.has_process()
-            && replication
-                .is_some_and(|r| r.io == io && r.acknowledges && self.host_at(&r.source) == source)
     }
 
     /// Brings the committed state to the end of the log.
@@ -469,9 +441,9 @@ impl World {
         }
         let unknown = self.hosts.iter().find(|host| {
             !record.ackers.contains(&host.tablet.alias)
-                && (self.acknowledges(host, primary, ThreadState::On)
-                    || (self.acknowledges(host, primary, ThreadState::Connecting)
-                        && !self.is_locked_out(host, primary)))
+                && (ackers::acknowledges(host, primary, ThreadState::On)
+                    || (ackers::acknowledges(host, primary, ThreadState::Connecting)
+                        && !ackers::is_locked_out(host, &self.hosts[primary])))
         });
         match unknown {
             Some(host) => Err(format!(

@@ -7,8 +7,6 @@ use vt_proto::{
     report::{GtidPosition, Report, ThreadState},
 };
 
-use super::{host::Life, mysqld::Transaction, world::World};
-
 /// Ways to break the agents, or the coordinators, on purpose; checkers must notice each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
@@ -138,27 +136,6 @@ fn skip_revoke(
         report.gtid = gtid.clone();
         if *action == Some(Action::StopIoThread) {
             *action = None;
-        }
-    }
-}
-
-impl World {
-    /// What a sabotaged shell does before an action. Returns what clients are told OK for.
-    pub(super) fn spoil_action(&mut self, host: usize, action: &Action) -> Vec<Transaction> {
-        let state = &mut self.hosts[host];
-        match (self.sabotage, action) {
-            (Some(Sabotage::CleanShutdown), Action::KillMysqld) if state.life == Life::Up => {
-                state.mysqld.release_without_acknowledgement()
-            }
-            (Some(Sabotage::MoveUndrained), Action::RepointChannel { .. }) => {
-                if let Some(replication) = &mut state.mysqld.replication {
-                    replication.sql = ThreadState::Off;
-                }
-                // Nor does it know that anything is at risk.
-                state.persisted.replaced = false;
-                Vec::new()
-            }
-            _ => Vec::new(),
         }
     }
 }

@@ -10,12 +10,12 @@ use vt_proto::{
 };
 
 use super::{
-    disk::Suffering,
+    ackers,
     effects::local_effect,
-    host::{Host, Life},
+    host::{Host, Life, Suffering},
     mysqld::{Mysqld, What, uuid},
     plan::Plan,
-    world::{FIRST_PORT, Happening, World, tablet},
+    world::{FIRST_PORT, Happening, World, node, tablet},
 };
 
 /// Longer than anything in the model takes that is under way: a silent source is noticed after 4 s and asked again each second.
@@ -222,12 +222,12 @@ impl Models {
             }
             Step::Write(host) => self.write(host),
             Step::WriteHalf(host, replica) => {
-                let (from, to) = (world.node(host), world.node(replica));
+                let (from, to) = (node(host), node(replica));
                 world.network.cut(from, to);
                 self.write(host);
             }
             Step::Mend(host, replica) => {
-                let (from, to) = (world.node(host), world.node(replica));
+                let (from, to) = (node(host), node(replica));
                 world.network.mend(from, to);
             }
             Step::Kill(host) => self.die(host, |mysqld| mysqld.die()),
@@ -296,9 +296,9 @@ impl Models {
             Life::Down { .. } | Life::Starting => Seen::Down,
             Life::Hung { .. } => Seen::Frozen,
             Life::Up => {
-                let ackers = self.world.ackers_seen(host);
+                let ackers = ackers::ackers_seen(&self.world.hosts, host);
                 let server = state.server(self.world.now_ms, ackers);
-                let clients = self.world.ackers_of(host);
+                let clients = ackers::ackers_of(&self.world.hosts, host);
                 let values = state.mysqld.values().into_keys();
                 let rows = values.filter(|value| *value >= FIRST_ROW as u64).collect();
                 let looks = Looks::of(&server, clients, rows, |text| self.named(text));

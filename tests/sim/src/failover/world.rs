@@ -444,21 +444,11 @@ impl World {
         }
     }
 
-    /// The node of a tablet's host.
-    pub(super) fn node(&self, host: usize) -> Node {
-        MEMBERS + host
-    }
-
     /// The host of an alias.
     pub(super) fn host_of(&self, alias: &TabletAlias) -> Option<usize> {
         self.hosts
             .iter()
             .position(|host| host.tablet.alias == *alias)
-    }
-
-    /// The host behind an address.
-    pub(super) fn host_at(&self, endpoint: &Endpoint) -> usize {
-        usize::from(endpoint.port - FIRST_PORT)
     }
 
     /// Looks at the whole world: who could acknowledge, and whether all is well after healing.
@@ -569,4 +559,14 @@ fn policy(set: &ReplicaSetName, acks: u32) -> Command {
     };
     let change = Change::put(Revision::ZERO, RecordValue::ReplicaSet(record));
     Command::new("policy".to_owned(), vec![change], Vec::new())
+}
+
+/// The node of a tablet's host.
+pub(super) fn node(host: usize) -> Node {
+    MEMBERS + host
+}
+
+/// The host behind an address.
+pub(super) fn host_at(endpoint: &Endpoint) -> usize {
+    usize::from(endpoint.port - FIRST_PORT)
 }

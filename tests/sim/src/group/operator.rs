@@ -2,12 +2,9 @@
 //! retries each change until the reference log shows it.
 
 use vt_coordinator_core::{
-    consensus::{
-        member::{Input, Token},
-        peer::Membership,
-    },
+    consensus::{member::Token, peer::Membership},
     log::{
-        command::{Change, Command, RecordKey, RecordValue},
+        command::{Change, RecordValue},
         state::State,
     },
 };
@@ -16,18 +13,14 @@ use vt_proto::{
     topology::{Coordinator, Standing},
 };
 
-use super::{
-    host::Host,
-    network::MS,
-    world::{Happening, World},
-};
+use super::network::MS;
 
 /// How often the operator looks.
-const LOOK_US: u64 = 60 * MS;
+pub(super) const LOOK_US: u64 = 60 * MS;
 /// Machines that there may be in one story: quorums of all their sets are looked through.
 pub(super) const MACHINES_MAX: usize = 9;
 /// A group takes no more members, those that leave included.
-const COORDINATORS_MAX: usize = 7;
+pub(super) const COORDINATORS_MAX: usize = 7;
 /// The operator's requests carry it: answers to them are for nobody.
 pub(super) const NOBODY: Token = Token(0);
 
@@ -66,7 +59,7 @@ pub(super) fn record(id: u64, directory_id: String) -> Coordinator {
 }
 
 /// The next change towards the goal; nothing if it is reached, or cannot be asked for yet.
-fn change(goal: Goal, state: &State, directory_id: &str) -> Option<Change> {
+pub(super) fn change(goal: Goal, state: &State, directory_id: &str) -> Option<Change> {
     match goal {
         Goal::Join { id, at_once } => {
             let known = state.coordinators.get(&id);
@@ -109,7 +102,7 @@ pub(super) fn wanted_voters(state: &State) -> Vec<u64> {
 }
 
 /// Whether the members in `set` can decide alone.
-fn is_quorum(group: &Membership, set: &[u64]) -> bool {
+pub(super) fn is_quorum(group: &Membership, set: &[u64]) -> bool {
     let majority = |voters: &[u64]| {
         let inside = voters.iter().filter(|id| set.contains(id)).count();
         inside * 2 > voters.len()
@@ -142,124 +135,4 @@ pub(super) fn disjoint_quorums(
     });
     let mut sets = sets;
     sets.find(|(inside, outside)| is_quorum(one, inside) && is_quorum(other, outside))
-}
-
-impl World {
-    /// Everybody with an address that others know before they have records.
-    pub(super) fn contacts(&self) -> std::collections::BTreeMap<u64, String> {
-        self.hosts
-            .iter()
-            .map(|host| (host.id, address(host.id)))
-            .collect()
-    }
-
-    /// A new machine is to join.
-    pub(super) fn add_machine(&mut self, at_once: bool) -> Option<usize> {
-        let leaving = self
-            .goals
-            .iter()
-            .filter(|goal| matches!(goal, Goal::Leave { .. }))
-            .count();
-        if self.hosts.len() >= MACHINES_MAX || self.hosts.len() - leaving >= COORDINATORS_MAX {
-            return None;
-        }
-        let id = self.hosts.len() as u64 + 1;
-        self.hosts.push(Host::new(id, &mut self.random));
-        self.goals.push(Goal::Join { id, at_once });
-        self.open_goals += 1;
-        self.note(|| format!("operator: member {id} is to join"));
-        self.start(self.hosts.len() - 1);
-        Some(self.hosts.len() - 1)
-    }
-
-    /// A member is to leave, if enough stay and it is not leaving already.
-    pub(super) fn remove_machine(&mut self, host: usize) {
-        let id = self.hosts[host].id;
-        let leaving = self.goals.contains(&Goal::Leave { id });
-        let mut staying = wanted_voters(self.judge.state());
-        staying.retain(|other| *other != id && !self.goals.contains(&Goal::Leave { id: *other }));
-        if !leaving && staying.len() >= 2 {
-            self.goals.push(Goal::Leave { id });
-            self.open_goals += 1;
-            self.note(|| format!("operator: member {id} is to leave"));
-        }
-    }
-
-    /// A machine loses its disk and knows it; another one takes its place. Only once, and where the others are a majority: what
-    /// comes after a lost quorum is not promised to be safe.
-    pub(super) fn wipe(&mut self, host: usize) {
-        let id = self.hosts[host].id;
-        let lost_before = self.hosts.iter().any(|host| host.times_emptied > 0);
-        let wanted = wanted_voters(self.judge.state());
-        let group = self.judge.membership();
-        let settled = self.open_goals == 0
-            && group.is_none_or(|group| {
-                group.voters == wanted
-                    && group.learners.is_empty()
-                    && group.voters_before.is_empty()
-            });
-        let enough = wanted.len() >= 3 && wanted.contains(&id);
-        if lost_before || !settled || !enough || self.hosts.len() >= MACHINES_MAX {
-            return;
-        }
-        self.crash(host);
-        let machine = &mut self.hosts[host];
-        machine.times_emptied += 1;
-        machine.disk.stored = Default::default();
-        self.note(|| format!("member {id} loses its disk"));
-        self.start(host);
-        self.goals.push(Goal::Leave { id });
-        self.open_goals += 1;
-        self.add_machine(true);
-    }
-
-    /// The operator looks whether what it wants is there, and asks the leader for it if not.
-    pub(super) fn operate(&mut self) {
-        self.after(LOOK_US, Happening::Operate);
-        let mut open = Vec::new();
-        for goal in self.goals.clone() {
-            let id = match goal {
-                Goal::Join { id, .. } | Goal::Leave { id } => id,
-            };
-            let name = directory(id, self.hosts[id as usize - 1].times_emptied);
-            // A newcomer is asked for in the order of ids.
-            let later =
-                matches!(goal, Goal::Join { id, .. } if id > self.judge.state().next_coordinator);
-            if later || change(goal, self.judge.state(), &name).is_some() {
-                open.push((goal, name));
-            }
-        }
-        self.open_goals = open.len();
-        let Some(leader) = self.hosts.iter().position(Host::leads) else {
-            return;
-        };
-        for (goal, name) in open {
-            let Some(process) = &self.hosts[leader].process else {
-                return;
-            };
-            let Some(change) = change(goal, process.member.core().state(), &name) else {
-                continue;
-            };
-            let RecordKey::Coordinator(id) = change.key else {
-                continue;
-            };
-            let request_id = format!("operator-{id}-{}-{}", change.expected, self.now_us);
-            let command = Command::new(request_id, vec![change], Vec::new());
-            let (token, deadline_ms) = (NOBODY, None);
-            self.input(
-                leader,
-                Input::Propose {
-                    token,
-                    command,
-                    deadline_ms,
-                },
-            );
-        }
-    }
-
-    /// Which machines must run in the end.
-    pub(super) fn wanted(&self) -> Vec<usize> {
-        let ids = wanted_voters(self.judge.state());
-        ids.into_iter().map(|id| id as usize - 1).collect()
-    }
 }

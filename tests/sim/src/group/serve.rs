@@ -10,20 +10,12 @@ use vt_proto::epoch::Revision;
 
 use super::{
     client::{self, Request, Told, What},
-    host::Host,
+    host::{Asked, Host},
     network::CLIENTS,
     operator,
     sabotage::Sabotage,
     world::{Happening, World},
 };
-
-/// A request that waits for its member.
-#[derive(Clone, Debug)]
-pub(super) struct Asked {
-    request: Request,
-    /// A write that would be refused, if the group confirms that what the member knows is the newest.
-    confirms: bool,
-}
 
 impl World {
     /// A client's request arrives; the member turns to it when it is awake.
