@@ -14,6 +14,9 @@
 //! The parser does not decide whether a statement is valid: the server checks names, types and many rare constructs. If
 //! the parser returns a tree, the server parses the statement in the same way.
 
+mod arguments;
+mod builder;
+mod cursor;
 mod error;
 mod expression;
 mod function;
@@ -92,13 +95,11 @@ pub fn parse_from(
     modes: Modes,
 ) -> Result<Tree, SyntaxError> {
     let tokens = token::tokens(sql, offset, options)?;
-    let mut parser = parser::Parser::new(sql, tokens, modes);
+    let nodes = builder::TreeBuilder::for_tokens(tokens.len());
+    let mut parser = parser::Parser::new(cursor::Cursor::new(sql, tokens, modes), nodes);
     match parser.statement() {
-        Ok(root) => Ok(Tree {
-            nodes: parser.nodes,
-            root,
-        }),
-        Err(parser::Stop) => Err(parser.error.unwrap_or(SyntaxError {
+        Ok(root) => Ok(parser.nodes.into_tree(root)),
+        Err(cursor::Stop) => Err(parser.cursor.error.unwrap_or(SyntaxError {
             span: crate::token::Span::new(offset, offset),
             problem: Problem::NoQuery,
         })),

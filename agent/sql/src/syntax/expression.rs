@@ -1,8 +1,9 @@
 //! Parses expressions, with one function for each precedence level of MySQL's grammar, lowest first. Each level has two
 //! halves, so that parsing can continue after an operand in parentheses that has already been read.
 
+use super::cursor::{Cursor, Parsed};
 use super::node::{NodeId, NodeKind, Operator, Prefix, Test};
-use super::parser::{Children, Parser, Step};
+use super::parser::Parser;
 use super::token::{Sign, What};
 use super::word::Word;
 
@@ -10,7 +11,7 @@ use super::word::Word;
 type Power = u8;
 
 impl Parser<'_> {
-    pub fn expression(&mut self) -> Step {
+    pub fn expression(&mut self) -> Parsed {
         self.nested(|parser| {
             let left = parser.condition()?;
             parser.logic(left, 0)
@@ -18,7 +19,7 @@ impl Parser<'_> {
     }
 
     /// What begins with an operand that was read already.
-    pub fn expression_from(&mut self, left: NodeId) -> Step {
+    pub fn expression_from(&mut self, left: NodeId) -> Parsed {
         let left = self.collated(left)?;
         let left = self.concatenation_from(left)?;
         let left = self.arithmetic_from(left, 0)?;
@@ -27,19 +28,9 @@ impl Parser<'_> {
         self.logic(left, 0)
     }
 
-    fn logical_operator(&self) -> Option<(Operator, Power)> {
-        Some(match self.what() {
-            What::Word(Word::Or) => (Operator::Or, 1),
-            What::Sign(Sign::Pipes) if !self.modes.pipes_as_concat => (Operator::Or, 1),
-            What::Word(Word::Xor) => (Operator::Xor, 2),
-            What::Word(Word::And) | What::Sign(Sign::Ampersands) => (Operator::And, 3),
-            _ => return None,
-        })
-    }
-
-    fn logic(&mut self, left: NodeId, above: Power) -> Step {
+    fn logic(&mut self, left: NodeId, above: Power) -> Parsed {
         let mut left = left;
-        while let Some((operator, power)) = self.logical_operator()
+        while let Some((operator, power)) = self.cursor.logical_operator()
             && power > above
         {
             left = self.chain(left, operator, |parser| {
@@ -55,32 +46,27 @@ impl Parser<'_> {
         &mut self,
         left: NodeId,
         operator: Operator,
-        mut operand: impl FnMut(&mut Self) -> Step,
-    ) -> Step {
-        let start = self.start_of(left);
-        let mut children = self.siblings(&[left]);
+        mut operand: impl FnMut(&mut Self) -> Parsed,
+    ) -> Parsed {
+        let start = self.nodes[left].start;
+        let mut children = self.nodes.siblings(&[left]);
         loop {
-            self.step();
-            let right = operand(self)?;
-            self.add(&mut children, right);
+            self.cursor.step();
+            self.child(&mut children, &mut operand)?;
             let goes_on = operator.is_chained()
-                && (self.logical_operator().map(|it| it.0) == Some(operator)
-                    || self.arithmetic_operator().map(|it| it.0) == Some(operator)
-                    || operator == Operator::Concat && self.is_concatenation());
+                && (self.cursor.logical_operator().map(|it| it.0) == Some(operator)
+                    || self.cursor.arithmetic_operator().map(|it| it.0) == Some(operator)
+                    || operator == Operator::Concat && self.cursor.is_concatenation());
             if !goes_on {
                 return self.finish(NodeKind::Operator(operator), start, children);
             }
         }
     }
 
-    pub fn start_of(&self, id: NodeId) -> u32 {
-        self.nodes[id.0 as usize].start
-    }
-
     /// What AND, OR and XOR connect.
-    pub fn condition(&mut self) -> Step {
-        let start = self.here();
-        if !self.modes.high_not_precedence && self.accept(Word::Not) {
+    pub fn condition(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        if !self.cursor.modes.high_not_precedence && self.cursor.accept(Word::Not) {
             let inner = self.nested(Self::condition)?;
             return self.wrap(NodeKind::Prefix(Prefix::Not), start, inner);
         }
@@ -88,19 +74,19 @@ impl Parser<'_> {
         self.comparison_from(left)
     }
 
-    fn comparison_from(&mut self, left: NodeId) -> Step {
+    fn comparison_from(&mut self, left: NodeId) -> Parsed {
         let mut left = left;
         loop {
-            let start = self.start_of(left);
-            if self.word() == Word::Is {
-                let (kind, is_last) = self.test()?;
+            let start = self.nodes[left].start;
+            if self.cursor.word() == Word::Is {
+                let (kind, is_last) = self.cursor.test()?;
                 left = self.wrap(kind, start, left)?;
                 if is_last {
                     return Ok(left);
                 }
                 continue;
             }
-            let What::Sign(sign) = self.what() else {
+            let What::Sign(sign) = self.cursor.what() else {
                 return Ok(left);
             };
             let operator = match sign {
@@ -113,20 +99,185 @@ impl Parser<'_> {
                 Sign::GreaterEqual => Operator::GreaterEqual,
                 _ => return Ok(left),
             };
-            self.step();
-            let right = match (self.word(), self.what_at(1)) {
+            self.cursor.step();
+            let right = match (self.cursor.word(), self.cursor.what_at(1)) {
                 (Word::All | Word::Any | Word::Some, What::Sign(Sign::Open)) => {
                     self.quantified()?
                 }
                 _ => self.predicate()?,
             };
-            let children = self.siblings(&[left, right]);
+            let children = self.nodes.siblings(&[left, right]);
             left = self.finish(NodeKind::Operator(operator), start, children)?;
         }
     }
 
+    fn quantified(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        let all = self.cursor.word() == Word::All;
+        self.cursor.step();
+        let subquery = self.subquery()?;
+        self.wrap(NodeKind::Quantified { all }, start, subquery)
+    }
+
+    fn predicate(&mut self) -> Parsed {
+        let left = self.arithmetic(0)?;
+        self.predicate_from(left)
+    }
+
+    /// At most one of them: none of these operators takes the result of another one.
+    fn predicate_from(&mut self, left: NodeId) -> Parsed {
+        let start = self.nodes[left].start;
+        let negated = self.cursor.word() == Word::Not
+            && matches!(
+                self.cursor.word_at(1),
+                Word::In | Word::Between | Word::Like | Word::Regexp | Word::Rlike
+            );
+        if negated {
+            self.cursor.step();
+        }
+        let mut children = self.nodes.siblings(&[left]);
+        let kind = match self.cursor.word() {
+            Word::In => {
+                self.cursor.step();
+                self.child(&mut children, Self::in_list)?;
+                NodeKind::In { negated }
+            }
+            Word::Between => {
+                self.cursor.step();
+                let low = self.arithmetic(0)?;
+                self.nodes.add(&mut children, low);
+                self.cursor.expect(Word::And, "AND")?;
+                let high = self.nested(Self::predicate)?;
+                self.nodes.add(&mut children, high);
+                NodeKind::Between { negated }
+            }
+            Word::Like => {
+                self.cursor.step();
+                self.child(&mut children, Self::concatenation)?;
+                if self.cursor.accept(Word::Escape) {
+                    self.child(&mut children, Self::concatenation)?;
+                }
+                NodeKind::Like { negated }
+            }
+            Word::Regexp | Word::Rlike => {
+                self.cursor.step();
+                let pattern = self.arithmetic(0)?;
+                self.nodes.add(&mut children, pattern);
+                NodeKind::Regexp { negated }
+            }
+            Word::Member => {
+                self.cursor.step();
+                self.cursor.accept(Word::Of);
+                self.cursor.open()?;
+                self.child(&mut children, Self::concatenation)?;
+                self.cursor.close()?;
+                NodeKind::MemberOf
+            }
+            Word::Sounds if self.cursor.word_at(1) == Word::Like => {
+                self.cursor.step();
+                self.cursor.step();
+                let right = self.arithmetic(0)?;
+                self.nodes.add(&mut children, right);
+                NodeKind::SoundsLike
+            }
+            _ => return Ok(left),
+        };
+        self.finish(kind, start, children)
+    }
+
+    fn in_list(&mut self) -> Parsed {
+        let list = self.parenthesised()?;
+        let node = &mut self.nodes[list];
+        if matches!(node.kind, NodeKind::Parentheses | NodeKind::Row) {
+            node.kind = NodeKind::List;
+        }
+        Ok(list)
+    }
+
+    pub fn arithmetic(&mut self, above: Power) -> Parsed {
+        let left = self.concatenation()?;
+        self.arithmetic_from(left, above)
+    }
+
+    fn arithmetic_from(&mut self, left: NodeId, above: Power) -> Parsed {
+        let mut left = left;
+        while let Some((operator, power)) = self.cursor.arithmetic_operator()
+            && power > above
+        {
+            let takes_interval = matches!(operator, Operator::Add | Operator::Subtract);
+            left = self.chain(left, operator, |parser| {
+                if !takes_interval || parser.cursor.word() != Word::Interval {
+                    return parser.arithmetic(power);
+                }
+                let right = parser.interval_alone()?;
+                if parser.nodes[right].kind == NodeKind::Interval {
+                    return Ok(right);
+                }
+                let right = parser.collated(right)?;
+                let right = parser.concatenation_from(right)?;
+                parser.arithmetic_from(right, power)
+            })?;
+        }
+        Ok(left)
+    }
+
+    /// `||` under PIPES_AS_CONCAT binds tighter than all arithmetic.
+    fn concatenation(&mut self) -> Parsed {
+        let left = self.operand()?;
+        self.concatenation_from(left)
+    }
+
+    fn concatenation_from(&mut self, left: NodeId) -> Parsed {
+        if !self.cursor.is_concatenation() {
+            return Ok(left);
+        }
+        self.chain(left, Operator::Concat, Self::operand)
+    }
+
+    pub fn operand(&mut self) -> Parsed {
+        let prefix = match self.cursor.what() {
+            What::Sign(Sign::Minus) => Prefix::Minus,
+            What::Sign(Sign::Plus) => Prefix::Plus,
+            What::Sign(Sign::Tilde) => Prefix::BitNot,
+            What::Sign(Sign::Bang | Sign::Bangs) => Prefix::Not,
+            What::Word(Word::Binary) => Prefix::Binary,
+            What::Word(Word::Not) if self.cursor.modes.high_not_precedence => Prefix::Not,
+            _ => {
+                let primary = self.primary()?;
+                return self.collated(primary);
+            }
+        };
+        let start = self.cursor.here();
+        self.cursor.step();
+        let inner = self.nested(Self::operand)?;
+        self.wrap(NodeKind::Prefix(prefix), start, inner)
+    }
+
+    pub fn collated(&mut self, value: NodeId) -> Parsed {
+        let mut value = value;
+        while self.cursor.accept(Word::Collate) {
+            let name = self.name_or_text()?;
+            let start = self.nodes[value].start;
+            let children = self.nodes.siblings(&[value, name]);
+            value = self.finish(NodeKind::Collate, start, children)?;
+        }
+        Ok(value)
+    }
+}
+
+impl Cursor<'_> {
+    fn logical_operator(&self) -> Option<(Operator, Power)> {
+        Some(match self.what() {
+            What::Word(Word::Or) => (Operator::Or, 1),
+            What::Sign(Sign::Pipes) if !self.modes.pipes_as_concat => (Operator::Or, 1),
+            What::Word(Word::Xor) => (Operator::Xor, 2),
+            What::Word(Word::And) | What::Sign(Sign::Ampersands) => (Operator::And, 3),
+            _ => return None,
+        })
+    }
+
     /// `IS ..`, and whether no comparison may follow it: only the test for NULL is an operand again.
-    fn test(&mut self) -> Step<(NodeKind, bool)> {
+    fn test(&mut self) -> Parsed<(NodeKind, bool)> {
         self.step();
         let negated = self.accept(Word::Not);
         let test = match self.word() {
@@ -138,96 +289,6 @@ impl Parser<'_> {
         };
         self.step();
         Ok((NodeKind::Is { test, negated }, test != Test::Null))
-    }
-
-    fn quantified(&mut self) -> Step {
-        let start = self.here();
-        let all = self.word() == Word::All;
-        self.step();
-        let subquery = self.subquery()?;
-        self.wrap(NodeKind::Quantified { all }, start, subquery)
-    }
-
-    fn predicate(&mut self) -> Step {
-        let left = self.arithmetic(0)?;
-        self.predicate_from(left)
-    }
-
-    /// At most one of them: none of these operators takes the result of another one.
-    fn predicate_from(&mut self, left: NodeId) -> Step {
-        let start = self.start_of(left);
-        let negated = self.word() == Word::Not
-            && matches!(
-                self.word_at(1),
-                Word::In | Word::Between | Word::Like | Word::Regexp | Word::Rlike
-            );
-        if negated {
-            self.step();
-        }
-        let mut children = self.siblings(&[left]);
-        let kind = match self.word() {
-            Word::In => {
-                self.step();
-                let list = self.in_list()?;
-                self.add(&mut children, list);
-                NodeKind::In { negated }
-            }
-            Word::Between => {
-                self.step();
-                let low = self.arithmetic(0)?;
-                self.add(&mut children, low);
-                self.expect(Word::And, "AND")?;
-                let high = self.nested(Self::predicate)?;
-                self.add(&mut children, high);
-                NodeKind::Between { negated }
-            }
-            Word::Like => {
-                self.step();
-                self.add_operand(&mut children)?;
-                if self.accept(Word::Escape) {
-                    self.add_operand(&mut children)?;
-                }
-                NodeKind::Like { negated }
-            }
-            Word::Regexp | Word::Rlike => {
-                self.step();
-                let pattern = self.arithmetic(0)?;
-                self.add(&mut children, pattern);
-                NodeKind::Regexp { negated }
-            }
-            Word::Member => {
-                self.step();
-                self.accept(Word::Of);
-                self.open()?;
-                self.add_operand(&mut children)?;
-                self.close()?;
-                NodeKind::MemberOf
-            }
-            Word::Sounds if self.word_at(1) == Word::Like => {
-                self.step();
-                self.step();
-                let right = self.arithmetic(0)?;
-                self.add(&mut children, right);
-                NodeKind::SoundsLike
-            }
-            _ => return Ok(left),
-        };
-        self.finish(kind, start, children)
-    }
-
-    fn add_operand(&mut self, children: &mut Children) -> Step<()> {
-        let operand = self.concatenation()?;
-        self.add(children, operand);
-        Ok(())
-    }
-
-    fn in_list(&mut self) -> Step {
-        let list = self.parenthesised()?;
-        let node = &mut self.nodes[list.0 as usize];
-        if matches!(node.kind, NodeKind::Parentheses | NodeKind::Row) {
-            node.kind = NodeKind::List;
-        }
-        Ok(list)
     }
 
     fn arithmetic_operator(&self) -> Option<(Operator, Power)> {
@@ -251,77 +312,7 @@ impl Parser<'_> {
         })
     }
 
-    pub fn arithmetic(&mut self, above: Power) -> Step {
-        let left = self.concatenation()?;
-        self.arithmetic_from(left, above)
-    }
-
-    fn arithmetic_from(&mut self, left: NodeId, above: Power) -> Step {
-        let mut left = left;
-        while let Some((operator, power)) = self.arithmetic_operator()
-            && power > above
-        {
-            let takes_interval = matches!(operator, Operator::Add | Operator::Subtract);
-            left = self.chain(left, operator, |parser| {
-                if !takes_interval || parser.word() != Word::Interval {
-                    return parser.arithmetic(power);
-                }
-                let right = parser.interval_alone()?;
-                if parser.nodes[right.0 as usize].kind == NodeKind::Interval {
-                    return Ok(right);
-                }
-                let right = parser.collated(right)?;
-                let right = parser.concatenation_from(right)?;
-                parser.arithmetic_from(right, power)
-            })?;
-        }
-        Ok(left)
-    }
-
     fn is_concatenation(&self) -> bool {
         self.modes.pipes_as_concat && self.is_sign(Sign::Pipes)
-    }
-
-    /// `||` under PIPES_AS_CONCAT binds tighter than all arithmetic.
-    fn concatenation(&mut self) -> Step {
-        let left = self.operand()?;
-        self.concatenation_from(left)
-    }
-
-    fn concatenation_from(&mut self, left: NodeId) -> Step {
-        if !self.is_concatenation() {
-            return Ok(left);
-        }
-        self.chain(left, Operator::Concat, Self::operand)
-    }
-
-    pub fn operand(&mut self) -> Step {
-        let prefix = match self.what() {
-            What::Sign(Sign::Minus) => Prefix::Minus,
-            What::Sign(Sign::Plus) => Prefix::Plus,
-            What::Sign(Sign::Tilde) => Prefix::BitNot,
-            What::Sign(Sign::Bang | Sign::Bangs) => Prefix::Not,
-            What::Word(Word::Binary) => Prefix::Binary,
-            What::Word(Word::Not) if self.modes.high_not_precedence => Prefix::Not,
-            _ => {
-                let primary = self.primary()?;
-                return self.collated(primary);
-            }
-        };
-        let start = self.here();
-        self.step();
-        let inner = self.nested(Self::operand)?;
-        self.wrap(NodeKind::Prefix(prefix), start, inner)
-    }
-
-    pub fn collated(&mut self, value: NodeId) -> Step {
-        let mut value = value;
-        while self.accept(Word::Collate) {
-            let name = self.name_or_text()?;
-            let start = self.start_of(value);
-            let children = self.siblings(&[value, name]);
-            value = self.finish(NodeKind::Collate, start, children)?;
-        }
-        Ok(value)
     }
 }

@@ -1,7 +1,9 @@
 //! Parses the operands of expressions: literals, names, parentheses, CASE and the start of function calls.
 
+use super::builder::Children;
+use super::cursor::{Cursor, Parsed};
 use super::node::{Literal, NodeId, NodeKind, Operator};
-use super::parser::{Children, Parser, Step};
+use super::parser::Parser;
 use super::token::{Sign, What};
 use super::word::{Use, Word};
 use crate::token::TokenKind;
@@ -12,8 +14,8 @@ const CHARSETS: &str = "armscii8 ascii big5 binary cp1250 cp1251 cp1256 cp1257 c
     tis620 ucs2 ujis utf16 utf16le utf32 utf8 utf8mb3 utf8mb4";
 
 impl Parser<'_> {
-    pub fn primary(&mut self) -> Step {
-        match self.what() {
+    pub fn primary(&mut self) -> Parsed {
+        match self.cursor.what() {
             What::Sign(Sign::Open) => self.parenthesised(),
             What::Sign(Sign::OpenBrace) => self.braces(),
             What::Plain(TokenKind::Placeholder) => self.leaf(NodeKind::Parameter),
@@ -25,11 +27,13 @@ impl Parser<'_> {
             What::Plain(TokenKind::SystemVariable) => self.leaf(NodeKind::SystemVariable),
             What::Plain(TokenKind::QuotedName) | What::Word(Word::None) => self.column_or_call(),
             What::Word(word) => self.after_word(word),
-            What::Sign(_) | What::Hint | What::Plain(_) | What::End => self.expected("a value"),
+            What::Sign(_) | What::Hint | What::Plain(_) | What::End => {
+                self.cursor.expected("a value")
+            }
         }
     }
 
-    fn after_word(&mut self, word: Word) -> Step {
+    fn after_word(&mut self, word: Word) -> Parsed {
         let literal = match word {
             Word::Null => Literal::Null,
             Word::True => Literal::True,
@@ -42,15 +46,15 @@ impl Parser<'_> {
             Word::Exists => return self.exists(),
             Word::Row => return self.row(),
             Word::Match => return self.match_against(),
-            _ if word.usage() == Use::Reserved => return self.expected("a value"),
+            _ if word.usage() == Use::Reserved => return self.cursor.expected("a value"),
             _ => return self.column_or_call(),
         };
         match literal {
             Literal::Null | Literal::True | Literal::False => self.leaf(NodeKind::Literal(literal)),
-            _ if self.what_at(1) == What::Plain(TokenKind::Text) => {
-                let start = self.here();
-                self.step();
-                self.step();
+            _ if self.cursor.what_at(1) == What::Plain(TokenKind::Text) => {
+                let start = self.cursor.here();
+                self.cursor.step();
+                self.cursor.step();
                 self.finish(NodeKind::Literal(literal), start, Children::default())
             }
             _ => self.column_or_call(),
@@ -58,18 +62,18 @@ impl Parser<'_> {
     }
 
     /// Strings in a row are one.
-    fn string(&mut self) -> Step {
-        if self.what_at(1) != What::Plain(TokenKind::Text) {
+    fn string(&mut self) -> Parsed {
+        if self.cursor.what_at(1) != What::Plain(TokenKind::Text) {
             return self.leaf(NodeKind::Literal(Literal::Text));
         }
-        let start = self.here();
+        let start = self.cursor.here();
         self.joined_text(start)
     }
 
-    fn joined_text(&mut self, start: u32) -> Step {
-        self.step();
-        while self.what() == What::Plain(TokenKind::Text) {
-            self.step();
+    fn joined_text(&mut self, start: u32) -> Parsed {
+        self.cursor.step();
+        while self.cursor.what() == What::Plain(TokenKind::Text) {
+            self.cursor.step();
         }
         self.finish(
             NodeKind::Literal(Literal::JoinedText),
@@ -78,6 +82,233 @@ impl Parser<'_> {
         )
     }
 
+    fn user_variable(&mut self) -> Parsed {
+        let variable = self.leaf(NodeKind::UserVariable)?;
+        if !self.cursor.accept_sign(Sign::Assign) {
+            return Ok(variable);
+        }
+        let value = self.expression()?;
+        let children = self.nodes.siblings(&[variable, value]);
+        let start = self.nodes[variable].start;
+        self.finish(NodeKind::Operator(Operator::Assign), start, children)
+    }
+
+    /// `{d '2020-01-01'}`, `{fn NOW()}`
+    fn braces(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        self.cursor.step();
+        self.name()?;
+        let inner = self.expression()?;
+        if !self.cursor.accept_sign(Sign::CloseBrace) {
+            return self.cursor.expected("}");
+        }
+        self.wrap(NodeKind::Braces, start, inner)
+    }
+
+    /// A query, a row, or one expression. Which one it is shows only behind the inner parentheses, if there are any.
+    pub fn parenthesised(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        self.nested(|parser| {
+            parser.cursor.open()?;
+            if parser.cursor.begins_query() {
+                let query = parser.query()?;
+                return parser.close_subquery(start, query);
+            }
+            let first = if parser.cursor.is_sign(Sign::Open) {
+                let inner = parser.parenthesised()?;
+                let is_query = parser.nodes[inner].kind == NodeKind::Subquery;
+                if is_query
+                    && (parser.cursor.is_sign(Sign::Close) || parser.cursor.continues_query())
+                {
+                    let query = parser.query_from(inner, None)?;
+                    return parser.close_subquery(start, query);
+                }
+                parser.expression_from(inner)?
+            } else {
+                parser.expression()?
+            };
+            let mut children = parser.nodes.siblings(&[first]);
+            let mut kind = NodeKind::Parentheses;
+            while parser.cursor.accept_sign(Sign::Comma) {
+                kind = NodeKind::Row;
+                parser.child(&mut children, Self::expression)?;
+            }
+            parser.cursor.close()?;
+            parser.finish(kind, start, children)
+        })
+    }
+
+    pub fn close_subquery(&mut self, start: u32, query: NodeId) -> Parsed {
+        self.cursor.close()?;
+        self.wrap(NodeKind::Subquery, start, query)
+    }
+
+    pub fn subquery(&mut self) -> Parsed {
+        if !self.cursor.is_sign(Sign::Open) {
+            return self.cursor.expected("a subquery");
+        }
+        let inner = self.parenthesised()?;
+        if self.nodes[inner].kind != NodeKind::Subquery {
+            return self.cursor.expected("a subquery");
+        }
+        Ok(inner)
+    }
+
+    fn exists(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        self.cursor.step();
+        let subquery = self.subquery()?;
+        self.wrap(NodeKind::Exists, start, subquery)
+    }
+
+    pub fn row(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        self.cursor.step();
+        let row = self.list_in_parentheses(NodeKind::Row, false, Self::expression)?;
+        self.nodes[row].start = start;
+        Ok(row)
+    }
+
+    fn case(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        self.cursor.step();
+        let mut children = Children::default();
+        if self.cursor.word() != Word::When {
+            self.child(&mut children, Self::expression)?;
+        }
+        loop {
+            let start = self.cursor.here();
+            self.cursor.expect(Word::When, "WHEN")?;
+            let condition = self.expression()?;
+            self.cursor.expect(Word::Then, "THEN")?;
+            let result = self.expression()?;
+            let both = self.nodes.siblings(&[condition, result]);
+            let when = self.finish(NodeKind::When, start, both)?;
+            self.nodes.add(&mut children, when);
+            if self.cursor.word() != Word::When {
+                break;
+            }
+        }
+        let start_of_else = self.cursor.here();
+        if self.cursor.accept(Word::Else) {
+            let value = self.expression()?;
+            let value = self.wrap(NodeKind::Else, start_of_else, value)?;
+            self.nodes.add(&mut children, value);
+        }
+        self.cursor.expect(Word::End, "END")?;
+        self.finish(NodeKind::Case, start, children)
+    }
+
+    /// `INTERVAL 1 DAY + a`, or the function INTERVAL. The first takes all that follows up to AND, OR and XOR.
+    fn interval(&mut self) -> Parsed {
+        let interval = self.interval_alone()?;
+        if self.nodes[interval].kind != NodeKind::Interval {
+            return Ok(interval);
+        }
+        if !self.cursor.accept_sign(Sign::Plus) {
+            return self.cursor.expected("+");
+        }
+        let value = self.nested(Self::condition)?;
+        let children = self.nodes.siblings(&[interval, value]);
+        let start = self.nodes[interval].start;
+        self.finish(NodeKind::Operator(Operator::Add), start, children)
+    }
+
+    /// `INTERVAL 1 DAY` as it stands behind `+`, or the function.
+    pub fn interval_alone(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        let name = self.leaf(NodeKind::Name)?;
+        let value = if self.cursor.is_sign(Sign::Open) {
+            let inner = self.parenthesised()?;
+            if self.nodes[inner].kind == NodeKind::Row {
+                return self.call_of_row(name, inner);
+            }
+            self.expression_from(inner)?
+        } else {
+            self.expression()?
+        };
+        let unit = self.any_word("a unit of time")?;
+        let children = self.nodes.siblings(&[value, unit]);
+        self.finish(NodeKind::Interval, start, children)
+    }
+
+    /// One word that is no value: a unit, a character set, a type.
+    pub fn any_word(&mut self, name: &'static str) -> Parsed {
+        match self.cursor.what() {
+            What::Word(_) | What::Plain(TokenKind::QuotedName) | What::Plain(TokenKind::Text) => {
+                self.leaf(NodeKind::Word)
+            }
+            _ => self.cursor.expected(name),
+        }
+    }
+
+    pub fn name_or_text(&mut self) -> Parsed {
+        match self.cursor.what() {
+            What::Plain(TokenKind::Text) => self.leaf(NodeKind::Name),
+            _ => self.name(),
+        }
+    }
+
+    fn column_or_call(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        if self.cursor.is_introducer() {
+            self.cursor.step();
+            return self.joined_text(start);
+        }
+        let is_call = self.cursor.what_at(1) == What::Sign(Sign::Open);
+        if let (What::Word(word), true) = (self.cursor.what(), is_call) {
+            return self.function(word);
+        }
+        if let What::Word(word) = self.cursor.what()
+            && word.usage() == Use::Function
+        {
+            return self.function_without_parentheses(word);
+        }
+        let mut children = Children::default();
+        let parts = self.path(&mut children, 3)?;
+        if parts < 3 && self.cursor.is_sign(Sign::Open) {
+            return self.call_of_user(start, children);
+        }
+        let column = self.finish(NodeKind::Column, start, children)?;
+        let operator = match self.cursor.what() {
+            What::Sign(Sign::Arrow) => Operator::Extract,
+            What::Sign(Sign::LongArrow) => Operator::ExtractText,
+            _ => return Ok(column),
+        };
+        self.cursor.step();
+        if self.cursor.what() != What::Plain(TokenKind::Text) {
+            return self.cursor.expected("a JSON path");
+        }
+        let path = self.leaf(NodeKind::Literal(Literal::Text))?;
+        let children = self.nodes.siblings(&[column, path]);
+        self.finish(NodeKind::Operator(operator), start, children)
+    }
+
+    /// Names with dots between them. Returns how many there are.
+    pub fn path(&mut self, children: &mut Children, parts_max: usize) -> Parsed<usize> {
+        let mut parts = 0;
+        loop {
+            self.child(children, Self::name)?;
+            parts += 1;
+            let goes_on = parts < parts_max
+                && self.cursor.is_sign(Sign::Dot)
+                && self.cursor.what_at(1) != What::Sign(Sign::Star);
+            if !goes_on {
+                return Ok(parts);
+            }
+            self.cursor.step();
+        }
+    }
+
+    pub fn column(&mut self) -> Parsed {
+        let start = self.cursor.here();
+        let mut children = Children::default();
+        self.path(&mut children, 3)?;
+        self.finish(NodeKind::Column, start, children)
+    }
+}
+
+impl Cursor<'_> {
     /// Whether the next word is the character set of the literal behind it.
     fn is_introducer(&self) -> bool {
         if !matches!(
@@ -95,231 +326,5 @@ impl Parser<'_> {
         CHARSETS
             .split_ascii_whitespace()
             .any(|charset| name.eq_ignore_ascii_case(charset.as_bytes()))
-    }
-
-    fn user_variable(&mut self) -> Step {
-        let variable = self.leaf(NodeKind::UserVariable)?;
-        if !self.accept_sign(Sign::Assign) {
-            return Ok(variable);
-        }
-        let value = self.expression()?;
-        let children = self.siblings(&[variable, value]);
-        let start = self.start_of(variable);
-        self.finish(NodeKind::Operator(Operator::Assign), start, children)
-    }
-
-    /// `{d '2020-01-01'}`, `{fn NOW()}`
-    fn braces(&mut self) -> Step {
-        let start = self.here();
-        self.step();
-        self.name()?;
-        let inner = self.expression()?;
-        if !self.accept_sign(Sign::CloseBrace) {
-            return self.expected("}");
-        }
-        self.wrap(NodeKind::Braces, start, inner)
-    }
-
-    /// A query, a row, or one expression. Which one it is shows only behind the inner parentheses, if there are any.
-    pub fn parenthesised(&mut self) -> Step {
-        let start = self.here();
-        self.nested(|parser| {
-            parser.open()?;
-            if parser.begins_query() {
-                let query = parser.query()?;
-                return parser.close_subquery(start, query);
-            }
-            let first = if parser.is_sign(Sign::Open) {
-                let inner = parser.parenthesised()?;
-                let is_query = parser.nodes[inner.0 as usize].kind == NodeKind::Subquery;
-                if is_query && (parser.is_sign(Sign::Close) || parser.continues_query()) {
-                    let query = parser.query_from(inner, None)?;
-                    return parser.close_subquery(start, query);
-                }
-                parser.expression_from(inner)?
-            } else {
-                parser.expression()?
-            };
-            let mut children = parser.siblings(&[first]);
-            let mut kind = NodeKind::Parentheses;
-            while parser.accept_sign(Sign::Comma) {
-                kind = NodeKind::Row;
-                let next = parser.expression()?;
-                parser.add(&mut children, next);
-            }
-            parser.close()?;
-            parser.finish(kind, start, children)
-        })
-    }
-
-    pub fn close_subquery(&mut self, start: u32, query: NodeId) -> Step {
-        self.close()?;
-        self.wrap(NodeKind::Subquery, start, query)
-    }
-
-    pub fn subquery(&mut self) -> Step {
-        if !self.is_sign(Sign::Open) {
-            return self.expected("a subquery");
-        }
-        let inner = self.parenthesised()?;
-        if self.nodes[inner.0 as usize].kind != NodeKind::Subquery {
-            return self.expected("a subquery");
-        }
-        Ok(inner)
-    }
-
-    fn exists(&mut self) -> Step {
-        let start = self.here();
-        self.step();
-        let subquery = self.subquery()?;
-        self.wrap(NodeKind::Exists, start, subquery)
-    }
-
-    pub fn row(&mut self) -> Step {
-        let start = self.here();
-        self.step();
-        let row = self.list_in_parentheses(NodeKind::Row, false, Self::expression)?;
-        self.nodes[row.0 as usize].start = start;
-        Ok(row)
-    }
-
-    fn case(&mut self) -> Step {
-        let start = self.here();
-        self.step();
-        let mut children = Children::default();
-        if self.word() != Word::When {
-            let value = self.expression()?;
-            self.add(&mut children, value);
-        }
-        loop {
-            let start = self.here();
-            self.expect(Word::When, "WHEN")?;
-            let condition = self.expression()?;
-            self.expect(Word::Then, "THEN")?;
-            let result = self.expression()?;
-            let both = self.siblings(&[condition, result]);
-            let when = self.finish(NodeKind::When, start, both)?;
-            self.add(&mut children, when);
-            if self.word() != Word::When {
-                break;
-            }
-        }
-        let start_of_else = self.here();
-        if self.accept(Word::Else) {
-            let value = self.expression()?;
-            let value = self.wrap(NodeKind::Else, start_of_else, value)?;
-            self.add(&mut children, value);
-        }
-        self.expect(Word::End, "END")?;
-        self.finish(NodeKind::Case, start, children)
-    }
-
-    /// `INTERVAL 1 DAY + a`, or the function INTERVAL. The first takes all that follows up to AND, OR and XOR.
-    fn interval(&mut self) -> Step {
-        let interval = self.interval_alone()?;
-        if self.nodes[interval.0 as usize].kind != NodeKind::Interval {
-            return Ok(interval);
-        }
-        if !self.accept_sign(Sign::Plus) {
-            return self.expected("+");
-        }
-        let value = self.nested(Self::condition)?;
-        let children = self.siblings(&[interval, value]);
-        let start = self.start_of(interval);
-        self.finish(NodeKind::Operator(Operator::Add), start, children)
-    }
-
-    /// `INTERVAL 1 DAY` as it stands behind `+`, or the function.
-    pub fn interval_alone(&mut self) -> Step {
-        let start = self.here();
-        let name = self.leaf(NodeKind::Name)?;
-        let value = if self.is_sign(Sign::Open) {
-            let inner = self.parenthesised()?;
-            if self.nodes[inner.0 as usize].kind == NodeKind::Row {
-                return self.call_of_row(name, inner);
-            }
-            self.expression_from(inner)?
-        } else {
-            self.expression()?
-        };
-        let unit = self.any_word("a unit of time")?;
-        let children = self.siblings(&[value, unit]);
-        self.finish(NodeKind::Interval, start, children)
-    }
-
-    /// One word that is no value: a unit, a character set, a type.
-    pub fn any_word(&mut self, name: &'static str) -> Step {
-        match self.what() {
-            What::Word(_) | What::Plain(TokenKind::QuotedName) | What::Plain(TokenKind::Text) => {
-                self.leaf(NodeKind::Word)
-            }
-            _ => self.expected(name),
-        }
-    }
-
-    pub fn name_or_text(&mut self) -> Step {
-        match self.what() {
-            What::Plain(TokenKind::Text) => self.leaf(NodeKind::Name),
-            _ => self.name(),
-        }
-    }
-
-    fn column_or_call(&mut self) -> Step {
-        let start = self.here();
-        if self.is_introducer() {
-            self.step();
-            return self.joined_text(start);
-        }
-        let is_call = self.what_at(1) == What::Sign(Sign::Open);
-        if let (What::Word(word), true) = (self.what(), is_call) {
-            return self.function(word);
-        }
-        if let What::Word(word) = self.what()
-            && word.usage() == Use::Function
-        {
-            return self.function_without_parentheses(word);
-        }
-        let mut children = Children::default();
-        let parts = self.path(&mut children, 3)?;
-        if parts < 3 && self.is_sign(Sign::Open) {
-            return self.call_of_user(start, children);
-        }
-        let column = self.finish(NodeKind::Column, start, children)?;
-        let operator = match self.what() {
-            What::Sign(Sign::Arrow) => Operator::Extract,
-            What::Sign(Sign::LongArrow) => Operator::ExtractText,
-            _ => return Ok(column),
-        };
-        self.step();
-        if self.what() != What::Plain(TokenKind::Text) {
-            return self.expected("a JSON path");
-        }
-        let path = self.leaf(NodeKind::Literal(Literal::Text))?;
-        let children = self.siblings(&[column, path]);
-        self.finish(NodeKind::Operator(operator), start, children)
-    }
-
-    /// Names with dots between them. Returns how many there are.
-    pub fn path(&mut self, children: &mut Children, parts_max: usize) -> Step<usize> {
-        let mut parts = 0;
-        loop {
-            let name = self.name()?;
-            self.add(children, name);
-            parts += 1;
-            let goes_on = parts < parts_max
-                && self.is_sign(Sign::Dot)
-                && self.what_at(1) != What::Sign(Sign::Star);
-            if !goes_on {
-                return Ok(parts);
-            }
-            self.step();
-        }
-    }
-
-    pub fn column(&mut self) -> Step {
-        let start = self.here();
-        let mut children = Children::default();
-        self.path(&mut children, 3)?;
-        self.finish(NodeKind::Column, start, children)
     }
 }
