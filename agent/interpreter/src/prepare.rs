@@ -1,6 +1,6 @@
 //! Makes a plan ready to run: fetches the rows that one server needs from others, and writes them into the plan's SQL.
 
-use vt_planner::sharding::{Answer, Fetch, Plan, Refusal};
+use vt_planner::sharding::{Answers, Fetch, Plan, Refusal};
 
 use crate::questions::{plan, plan_with};
 use crate::servers::Servers;
@@ -21,10 +21,10 @@ pub async fn prepare_again<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     sql: &[u8],
-    mut answers: Vec<Answer>,
+    mut answers: Answers,
     returned: u64,
 ) -> Result<Plan, S::Error> {
-    answers.push(Answer::Returned(returned));
+    answers.returned.push(returned);
     let plan = plan_with(servers, scope, sql, false, answers).await?;
     complete(servers, scope, plan).await
 }

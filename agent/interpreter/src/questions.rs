@@ -1,8 +1,8 @@
 //! Planning as a loop: the planner asks for columns, keys, sequence numbers or rows, and plans again with each answer.
 
 use vt_planner::sharding::{
-    Answer, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question, Refusal,
-    Route, Step, StepKind, route, shape, variable_values, variables_query,
+    Answer, Answers, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question,
+    Refusal, Route, Step, StepKind, route, shape, variable_values, variables_query,
 };
 
 use crate::details;
@@ -38,7 +38,7 @@ pub async fn plan<S: Servers>(
     sql: &[u8],
     writes: bool,
 ) -> Result<Plan, S::Error> {
-    plan_with(servers, scope, sql, writes, Vec::new()).await
+    plan_with(servers, scope, sql, writes, Answers::default()).await
 }
 
 /// The same with the answers that are known already.
@@ -47,11 +47,11 @@ pub(crate) async fn plan_with<S: Servers>(
     scope: &mut S::Scope,
     sql: &[u8],
     writes: bool,
-    answers: Vec<Answer>,
+    answers: Answers,
 ) -> Result<Plan, S::Error> {
     let (options, modes) = servers.dialect();
     let planner =
-        |catalog: &dyn Catalog, answers: &[Answer]| route(sql, &options, modes, catalog, answers);
+        |catalog: &dyn Catalog, answers: &Answers| route(sql, &options, modes, catalog, answers);
     answer_all(servers, scope, writes, answers, planner).await
 }
 
@@ -62,7 +62,7 @@ pub async fn describe<S: Servers>(
     sql: &[u8],
 ) -> Result<Route, S::Error> {
     let (options, modes) = servers.dialect();
-    let planner = |catalog: &dyn Catalog, _: &[Answer]| {
+    let planner = |catalog: &dyn Catalog, _: &Answers| {
         let mut plan = shape(sql, &options, modes, catalog)?;
         match &mut plan.route {
             // A table of another replica set stands there without rows.
@@ -72,9 +72,11 @@ pub async fn describe<S: Servers>(
         }
         Ok(plan)
     };
-    Ok(answer_all(servers, scope, false, Vec::new(), planner)
-        .await?
-        .route)
+    Ok(
+        answer_all(servers, scope, false, Answers::default(), planner)
+            .await?
+            .route,
+    )
 }
 
 /// Plans the deletion of those lookup rows that lead to no row any more. It needs a transaction of its own, after the client's.
@@ -85,10 +87,12 @@ pub async fn plan_orphan_deletion<S: Servers>(
 ) -> Result<Route, S::Error> {
     let (options, modes) = servers.dialect();
     let planner =
-        |catalog: &dyn Catalog, answers: &[Answer]| entries.tidy(&options, modes, catalog, answers);
-    Ok(answer_all(servers, scope, true, Vec::new(), planner)
-        .await?
-        .route)
+        |catalog: &dyn Catalog, answers: &Answers| entries.tidy(&options, modes, catalog, answers);
+    Ok(
+        answer_all(servers, scope, true, Answers::default(), planner)
+            .await?
+            .route,
+    )
 }
 
 /// The values of user variables, as SQL.
@@ -105,19 +109,21 @@ async fn answer_all<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
     writes: bool,
-    mut answers: Vec<Answer>,
-    planner: impl Fn(&dyn Catalog, &[Answer]) -> Result<Plan, Refusal>,
+    mut answers: Answers,
+    planner: impl Fn(&dyn Catalog, &Answers) -> Result<Plan, Refusal>,
 ) -> Result<Plan, S::Error> {
     for _ in 0..QUESTIONS_MAX {
         let mut plan = planner(servers.catalog(scope), &answers)?;
-        let Route::Ask(question) = &plan.route else {
+        let Route::Ask(question) = plan.route else {
             if plan.rows_expected.is_some() {
                 plan.answers = answers;
             }
             return Ok(plan);
         };
         // Boxed, because an answer may need a plan of its own.
-        answers.extend(Box::pin(answer(servers, scope, writes, question)).await?);
+        if let Some(answer) = Box::pin(answer(servers, scope, writes, &question)).await? {
+            answers.add(question, answer);
+        }
     }
     let what =
         format!("a statement whose planning needs more than {QUESTIONS_MAX} queries; split it");

@@ -8,9 +8,9 @@
 //! The layers, from the top; each imports only those below it:
 //!
 //! - `prepare`, `template`, `rules`: prepared statements, reusable plans, routing rules
-//! - `dispatch`: chooses the planner for a statement
-//! - `views`, `variables`: put the queries of views and the values of user variables into the text
-//! - `dml`: INSERT, REPLACE, UPDATE, DELETE
+//! - `pass_loop`: runs the passes, and bounds the rewrites
+//! - `passes`: the list of passes, and the passes themselves
+//! - `dml`: what the passes for INSERT, REPLACE, UPDATE and DELETE share
 //! - `select`: queries, and the text that one server gets
 //! - `route`: which shards a statement needs
 //! - `lookup`: lookup vindexes
@@ -20,10 +20,11 @@
 
 mod catalog;
 mod context;
-mod dispatch;
 mod dml;
 mod limits;
 mod lookup;
+mod pass_loop;
+mod passes;
 mod plan;
 mod prepare;
 mod refusal;
@@ -35,8 +36,6 @@ mod table;
 mod template;
 #[cfg(test)]
 mod tests;
-mod variables;
-mod views;
 
 use vt_sql::{LexOptions, syntax::Modes};
 
@@ -50,19 +49,21 @@ pub use catalog::{Catalog, Keyspace, Owners, Shard};
 pub use limits::{KeyLimits, ROWS_ASKED_MAX, ROWS_WORTH_A_PROBE, SHIPPED_BYTES_MAX};
 pub use lookup::check::{Fault, LookupCheck, Problem, Side};
 pub use lookup::checked_table::{CheckedRow, CheckedTable};
+pub use passes::variables::{variable_values, variables_query};
 pub use plan::entries::{Entries, Leftovers};
 pub use plan::merged::{Merged, Page};
 pub use plan::probe::{Estimate, Probe};
 pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::types::TypeProbe;
-pub use plan::{Answer, Fetch, NewIds, Part, Plan, Question, Route, Scatter, Step, StepKind};
+pub use plan::{
+    Answer, Answers, Fetch, NewIds, Part, Plan, Question, Route, Scatter, Step, StepKind,
+};
 pub use prepare::shape;
 pub use refusal::Refusal;
 pub use rules::Rules;
 pub use select::vindex_query::{ShardRange, VindexQuery};
 pub use template::{Skeleton, Template};
-pub use variables::{variable_values, variables_query};
 
 /// Plans a SELECT, INSERT, REPLACE, UPDATE or DELETE.
 pub fn route(
@@ -70,9 +71,9 @@ pub fn route(
     options: &LexOptions,
     modes: Modes,
     catalog: &dyn Catalog,
-    answers: &[Answer],
+    answers: &Answers,
 ) -> Result<Plan, Refusal> {
     with_context(options, modes, catalog, answers, |context| {
-        context.plan(sql, dispatch::dispatch)
+        pass_loop::plan(context, passes::PASSES, sql)
     })
 }

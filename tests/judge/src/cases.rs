@@ -2,7 +2,7 @@
 //! once with our plan.
 
 mod applications;
-mod court;
+mod comparison;
 mod others;
 mod plans;
 mod rows;
@@ -16,8 +16,8 @@ use anyhow::{Context, Result};
 use serde_json::Value as Json;
 
 use crate::server::Server;
-use court::Court;
-use tables::Known;
+use comparison::CaseComparison;
+use tables::KnownColumns;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -69,11 +69,11 @@ const GOALS: [(&[&str], &[Verdict], usize); 3] = [
 /// Runs all cases of a folder and prints tables of them; those of some verdicts may be shown. Returns whether none is wrong.
 pub async fn cases(server: &Server, folder: &Path, shown: &[String], sets: usize) -> Result<bool> {
     let context = read(&folder.join("plans/context.tsv"))?;
-    let known = Known::read(&folder.join("schemas"))?;
+    let known = KnownColumns::read(&folder.join("schemas"))?;
     let (mut by_file, mut by_type) = (Table::new(), Table::new());
     let mut compared = 0;
     for files in files(folder, &context)?.chunk_by(|one, other| one.vschema == other.vschema) {
-        let mut court = Court::open(
+        let mut comparison = CaseComparison::open(
             server,
             &folder.join("vschemas").join(files[0].vschema),
             sets,
@@ -81,13 +81,13 @@ pub async fn cases(server: &Server, folder: &Path, shown: &[String], sets: usize
         .await?;
         for file in files {
             for case in &file.cases {
-                court.learn(sql_of(case), file, &known);
+                comparison.learn(sql_of(case), file, &known);
             }
         }
         for file in files {
             eprintln!("{}", file.name);
             for case in &file.cases {
-                let (verdict, said) = court.judge(case, file, &known).await?;
+                let (verdict, said) = comparison.judge(case, file, &known).await?;
                 let kind = case["plan"]["Type"].as_str().unwrap_or("refused by Vitess");
                 for (table, row) in [
                     (&mut by_file, file.name.trim_end_matches(".json")),
@@ -112,7 +112,7 @@ pub async fn cases(server: &Server, folder: &Path, shown: &[String], sets: usize
                 }
             }
         }
-        compared += court.compared;
+        compared += comparison.compared;
     }
     println!(
         "{}\n{}",

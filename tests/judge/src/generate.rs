@@ -1,7 +1,7 @@
 //! Generates tables and statements from one seed.
 
 mod change;
-mod court;
+mod comparison;
 pub(crate) mod dice;
 mod expression;
 mod prepared;
@@ -17,7 +17,7 @@ use mysql_async::Opts;
 
 use crate::report::Report;
 use crate::server::Server;
-use court::Court;
+use comparison::SeedComparison;
 use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
@@ -61,32 +61,35 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
         );
         let mut dice = Dice::new(seed);
         let tables = tables::tables(&mut dice, has_vectors);
-        let mut court = Court::open(&server, &tables, shards, wish.router.clone()).await?;
+        let mut comparison =
+            SeedComparison::open(&server, &tables, shards, wish.router.clone()).await?;
         let mut writer = Writer {
             dice,
             tables: &tables,
             aliases: 0,
         };
-        court.fill(&mut writer).await?;
+        comparison.fill(&mut writer).await?;
         let mut transactions = Dice::new(seed);
         for index in (0..wish.block.max(1).min(wish.statements - done))
             .take_while(|_| started.elapsed() < wish.time_max)
         {
             let sets = wish.sets[index % wish.sets.len()];
-            court.spread(
+            comparison.spread(
                 sets,
                 format!("--seed {seed} --shards {shards}, statement {index}, {sets} sets"),
             );
             if index % STATEMENTS_PER_TRANSACTION == 0 {
-                court.transaction(&mut transactions, &mut report).await?;
+                comparison
+                    .transaction(&mut transactions, &mut report)
+                    .await?;
             }
-            let Err(error) = court.next(&mut writer, &mut report).await else {
+            let Err(error) = comparison.next(&mut writer, &mut report).await else {
                 continue;
             };
             if !server.has_died().await {
                 return Err(error).with_context(|| server.log());
             }
-            court.died(&error, &mut report);
+            comparison.died(&error, &mut report);
             server = Server::start().await?;
             break;
         }

@@ -4,13 +4,13 @@
 
 pub mod cases;
 pub mod command;
-pub mod doubt;
 pub mod generate;
+pub mod nondeterminism;
 pub mod one_server;
-pub mod outcome;
 pub mod report;
 pub mod samples;
 pub mod schema;
 pub mod server;
 pub mod shrink;
+pub mod statement_result;
 pub mod world;

@@ -15,7 +15,7 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 
-use crate::outcome::{Outcome, run};
+use crate::statement_result::{StatementResult, run};
 use crate::world::World;
 
 /// With this number sequences begin, for each statement anew.
@@ -56,7 +56,7 @@ pub struct OneServer {
 
 /// Why a statement ends early.
 pub enum End {
-    Failed(Outcome),
+    Failed(StatementResult),
     Refused(Refusal),
     Broken(anyhow::Error),
 }
@@ -93,7 +93,7 @@ impl OneServer {
     }
 
     /// What the client sees. An error rolls the transaction back.
-    pub async fn run(&mut self, sql: &[u8]) -> Result<Outcome> {
+    pub async fn run(&mut self, sql: &[u8]) -> Result<StatementResult> {
         self.sent.clear();
         self.reached.clear();
         self.paths.clear();
@@ -117,7 +117,7 @@ impl OneServer {
                 self.has_refused = false;
                 error.clone()
             }
-            Err(End::Refused(refusal)) => Outcome::Failed {
+            Err(End::Refused(refusal)) => StatementResult::Failed {
                 code: refusal.code(),
                 message: refusal.to_string(),
             },
@@ -144,7 +144,7 @@ impl OneServer {
         Ok(())
     }
 
-    async fn statement(&mut self, sql: &[u8]) -> Result<Outcome, End> {
+    async fn statement(&mut self, sql: &[u8]) -> Result<StatementResult, End> {
         // The tables are small, so most statements pretend that a probe pays, and some that a count does, too.
         self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
@@ -154,7 +154,7 @@ impl OneServer {
             self.paths.insert("first rows that may be too few");
             let outcome = self.send(Some(part), &part.text.bytes).await?;
             match &outcome {
-                Outcome::Rows { rows, .. } if (rows.len() as u64) < expected => {
+                StatementResult::Rows { rows, .. } if (rows.len() as u64) < expected => {
                     self.paths.insert("first rows, and more of them");
                     plan =
                         prepare_again(self, &mut (), sql, plan.answers, rows.len() as u64).await?;
@@ -180,16 +180,16 @@ impl OneServer {
             }
             route => {
                 let changes = run_steps(self, &route.into_steps()?, None).await?;
-                Ok(Outcome::Changed(changes.affected_rows))
+                Ok(StatementResult::Changed(changes.affected_rows))
             }
         }
     }
 
-    async fn append(&mut self, parts: &[Part]) -> Result<Outcome, End> {
-        let mut all = Outcome::Changed(0);
+    async fn append(&mut self, parts: &[Part]) -> Result<StatementResult, End> {
+        let mut all = StatementResult::Changed(0);
         for part in parts {
             match (&mut all, self.send(Some(part), &part.text.bytes).await?) {
-                (Outcome::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
+                (StatementResult::Rows { rows, .. }, next) => rows.extend(next.into_rows()),
                 (_, next) => all = next,
             }
         }
@@ -197,10 +197,10 @@ impl OneServer {
     }
 
     /// A router merges packets as they arrive, by the same comparison.
-    async fn merge(&mut self, order: &Merged) -> Result<Outcome, End> {
+    async fn merge(&mut self, order: &Merged) -> Result<StatementResult, End> {
         let (mut columns, mut rows) = (Vec::new(), Vec::new());
         for part in &order.parts {
-            let Outcome::Rows {
+            let StatementResult::Rows {
                 columns: own,
                 rows: next,
             } = self.send(Some(part), &part.text.bytes).await?
@@ -210,7 +210,7 @@ impl OneServer {
             let is_in_order = |one: &Row, other: &Row| order.compare(key(one), key(other)).is_le();
             if !next.is_sorted_by(is_in_order) {
                 let message = format!("set {} sorts its rows against their keys", part.set);
-                return Err(End::Failed(Outcome::Failed { code: 0, message }));
+                return Err(End::Failed(StatementResult::Failed { code: 0, message }));
             }
             if columns.is_empty() {
                 columns = own;
@@ -226,11 +226,11 @@ impl OneServer {
         rows.truncate(end as usize);
         self.found_rows = Some(order.found_rows(rows.len() as u64));
         rows.drain(..rows.len().min(offset as usize));
-        Ok(Outcome::Rows { columns, rows })
+        Ok(StatementResult::Rows { columns, rows })
     }
 
     /// Fails if the statement names a shard of another replica set than that of its part.
-    async fn send(&mut self, part: Option<&Part>, sql: &[u8]) -> Result<Outcome, End> {
+    async fn send(&mut self, part: Option<&Part>, sql: &[u8]) -> Result<StatementResult, End> {
         let first = &self.world.places[0].shards[0];
         let (set, schema) = part.map_or((first.set, &first.schema), |it| (it.set, &it.schema));
         self.sent.push((set, sql.to_vec()));
@@ -241,12 +241,12 @@ impl OneServer {
             && part.is_some()
         {
             let message = "a planned statement seems to call a stored function".to_owned();
-            return Err(End::Failed(Outcome::Failed { code: 0, message }));
+            return Err(End::Failed(StatementResult::Failed { code: 0, message }));
         }
         for shard in self.world.named(sql) {
             if shard.set != set {
                 let message = format!("set {set} is asked for {}", shard.schema);
-                return Err(End::Failed(Outcome::Failed { code: 0, message }));
+                return Err(End::Failed(StatementResult::Failed { code: 0, message }));
             }
             self.reached.insert(shard.schema.clone());
         }
@@ -255,7 +255,7 @@ impl OneServer {
             self.schema.clone_from(schema);
         }
         match run(&mut self.conn, sql).await? {
-            failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
+            failed @ StatementResult::Failed { .. } => Err(End::Failed(failed)),
             outcome => Ok(outcome),
         }
     }
@@ -293,7 +293,7 @@ impl Servers for OneServer {
 
     async fn query_catalog(&mut self, _: &Shard, sql: String) -> Result<Vec<Row>, End> {
         match run(&mut self.conn, sql.as_bytes()).await? {
-            failed @ Outcome::Failed { .. } => Err(End::Failed(failed)),
+            failed @ StatementResult::Failed { .. } => Err(End::Failed(failed)),
             outcome => Ok(outcome.into_rows()),
         }
     }
@@ -340,7 +340,7 @@ impl Servers for OneServer {
     }
 
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, End> {
-        let Outcome::Rows { columns, rows } = self.send(part, &sql).await? else {
+        let StatementResult::Rows { columns, rows } = self.send(part, &sql).await? else {
             return Err(anyhow!("a query has no columns").into());
         };
         let columns = columns.iter().map(|it| it.result).collect();
@@ -354,7 +354,7 @@ impl Servers for OneServer {
 
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, End> {
         let mut changes = Changes::default();
-        if let Outcome::Changed(rows) = self.send(part, &sql).await? {
+        if let StatementResult::Changed(rows) = self.send(part, &sql).await? {
             changes.affected_rows = rows;
         }
         Ok(changes)

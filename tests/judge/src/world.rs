@@ -10,7 +10,7 @@ use vt_vschema::CompiledKeyspace;
 
 type Owners = Box<dyn Fn(&[u8], &[u8]) -> Vec<usize> + Send>;
 
-pub struct Place {
+pub struct TestKeyspace {
     pub name: String,
     pub vschema: Option<CompiledKeyspace>,
     pub shards: Vec<Shard>,
@@ -23,7 +23,7 @@ pub struct Place {
 
 #[derive(Default)]
 pub struct World {
-    pub places: Vec<Place>,
+    pub places: Vec<TestKeyspace>,
 
     /// Where names without a schema are meant.
     pub default: Option<String>,
@@ -41,7 +41,7 @@ pub struct World {
     pub has_server: bool,
 }
 
-impl Place {
+impl TestKeyspace {
     /// The shards that may have ids from the first to the second.
     pub fn owners(&self, from: &[u8], to: &[u8]) -> Vec<usize> {
         (self.owners)(from, to)
@@ -74,7 +74,7 @@ impl World {
             })
             .collect();
 
-        self.places.push(Place {
+        self.places.push(TestKeyspace {
             name: name.to_owned(),
             bounds: bounds.clone(),
             vschema,
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    pub fn place(&self, name: &str) -> Option<&Place> {
+    pub fn place(&self, name: &str) -> Option<&TestKeyspace> {
         self.places.iter().find(|it| it.name == name)
     }
 

@@ -4,8 +4,8 @@
 use anyhow::{Context, Result};
 use mysql_async::prelude::Queryable;
 use vt_judge::one_server::OneServer;
-use vt_judge::outcome::Outcome;
 use vt_judge::server::Server;
+use vt_judge::statement_result::StatementResult;
 use vt_judge::world::World;
 
 const VSCHEMA: &str = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}, "xxhash": {"type": "xxhash"}}, "tables": {
@@ -62,7 +62,7 @@ async fn start() -> Result<(Server, OneServer)> {
 /// All values of the answer, with commas between them.
 async fn run(session: &mut OneServer, sql: &str) -> Result<String> {
     let outcome = session.run(sql.as_bytes()).await?;
-    if let Outcome::Failed { code, message } = &outcome {
+    if let StatementResult::Failed { code, message } = &outcome {
         anyhow::bail!("{sql}: {code} {message}");
     }
     let values = outcome.into_rows().into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! The statement being planned: its parse tree, resolved names, catalog and the answers so far. A
-//! rewritten statement is planned in the same context, through [`Statement::again`].
+//! The statement being planned: its parse tree, resolved names, catalog and the answers so far.
+//! All rewrites of a statement share one context.
 
 mod allowance;
 pub mod questions;
@@ -20,15 +20,15 @@ use self::allowance::Allowance;
 use self::questions::QuestionLog;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::catalog::{Catalog, home};
-use crate::sharding::plan::{Answer, Fetch, Part, Plan, Route};
-use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::plan::{Answers, Fetch, Part, Plan, Route};
+use crate::sharding::refusal::Refusal;
 
 /// Plans with the answers so far; a question that stays open is the plan.
 pub fn with_context(
     options: &LexOptions,
     modes: Modes,
     catalog: &dyn Catalog,
-    answers: &[Answer],
+    answers: &Answers,
     plan: impl FnOnce(Context<'_>) -> Result<Route, Refusal>,
 ) -> Result<Plan, Refusal> {
     let questions = QuestionLog::new(answers);
@@ -41,13 +41,6 @@ pub fn with_context(
         catalog,
         questions: &questions,
         fetches: &fetches,
-        handled: Handled::default(),
-        // Only `Context::plan` leads to rewrites, and it sets its own.
-        dispatch: |_| {
-            construct(
-                "rewriting a statement that is only being inspected (an internal error of the planner)",
-            )
-        },
     };
     let found = plan(context);
     allowance.finish()?;
@@ -66,7 +59,8 @@ pub fn with_context(
         reads_clock: questions.reads_clock.get(),
         scatter: questions.scatter.take().unwrap_or_default(),
         rows_expected: questions.rows_expected.get(),
-        answers: Vec::new(),
+        passes: questions.passes.take(),
+        answers: Answers::default(),
     })
 }
 
@@ -78,16 +72,12 @@ pub fn inspect<T>(
     look: impl FnOnce(&Statement<'_>) -> Option<T>,
 ) -> Option<T> {
     let mut found = None;
-    let plan = with_context(options, modes, catalog, &[], |context| {
+    let plan = with_context(options, modes, catalog, &Answers::default(), |context| {
         found = context.with(sql, |statement| Ok(look(statement)))?;
         Ok(Route::Anywhere)
     });
     found.filter(|_| plan.is_ok_and(|it| it.route == Route::Anywhere))
 }
-
-/// The top of the planner. A pointer, so that lower layers can plan a rewritten statement without
-/// importing the layers above them.
-pub type Dispatch = fn(&Statement<'_>) -> Result<Route, Refusal>;
 
 /// The state that a statement shares with its rewrites.
 #[derive(Clone, Copy)]
@@ -95,11 +85,9 @@ pub struct Context<'a> {
     options: &'a LexOptions,
     modes: Modes,
     catalog: &'a dyn Catalog,
-    allowance: &'a Allowance<'a>,
+    pub allowance: &'a Allowance<'a>,
     questions: &'a QuestionLog<'a>,
     fetches: &'a RefCell<Vec<Fetch>>,
-    handled: Handled,
-    dispatch: Dispatch,
 }
 
 impl Context<'_> {
@@ -123,15 +111,8 @@ impl Context<'_> {
                 catalog: self.catalog,
                 questions: self.questions,
                 fetches: self.fetches,
-                handled: self.handled,
-                dispatch: self.dispatch,
             })
         })
-    }
-
-    /// Plans a text with `dispatch`, which also gets every text that this one is rewritten to.
-    pub fn plan(self, sql: &[u8], dispatch: Dispatch) -> Result<Route, Refusal> {
-        Context { dispatch, ..self }.with(sql, dispatch)
     }
 }
 
@@ -147,36 +128,24 @@ pub struct Statement<'a> {
     pub questions: &'a QuestionLog<'a>,
     /// What its texts need from other servers.
     fetches: &'a RefCell<Vec<Fetch>>,
-    pub handled: Handled,
-    dispatch: Dispatch,
 }
 
 impl Statement<'_> {
-    /// Plans a rewrite of this statement. `handled` is added to what was handled before.
-    pub fn again(&self, sql: &[u8], handled: Handled) -> Result<Route, Refusal> {
-        self.context(handled).with(sql, self.dispatch)
-    }
-
-    /// Parses a rewrite of this statement for a step that finishes the plan itself.
+    /// Parses another text for a pass that reads or finishes it by itself. No pass runs on it.
     pub fn reparse<T>(
         &self,
         sql: &[u8],
         then: impl FnOnce(&Statement<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        self.context(Handled::default()).with(sql, then)
-    }
-
-    fn context(&self, handled: Handled) -> Context<'_> {
-        Context {
+        let context = Context {
             allowance: self.allowance,
             options: self.options,
             modes: self.modes,
             catalog: self.catalog,
             questions: self.questions,
             fetches: self.fetches,
-            handled: self.handled.with(handled),
-            dispatch: self.dispatch,
-        }
+        };
+        context.with(sql, then)
     }
 
     /// Adds what is needed from another server, once, and returns its number.
@@ -229,32 +198,5 @@ impl Columns for CatalogColumns<'_> {
         let columns = self.0.columns(keyspace.name, table)?;
         let is_same = |it: &Column| it.name.as_bytes().eq_ignore_ascii_case(column);
         Some(columns.iter().any(is_same))
-    }
-}
-
-/// What other steps have handled already, so that planning a rewritten statement skips it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Handled {
-    /// The rows lie in the right shards when their keys have changed.
-    pub places: bool,
-    /// The tables of lookup vindexes.
-    pub lookups: bool,
-    /// Expressions are computed as often as they should be.
-    pub values: bool,
-    /// No other row is in the way of those that are inserted, unless in their own shard.
-    pub conflicts: bool,
-    /// Its rows were found and locked by a query, and it names them by their keys.
-    pub rows: bool,
-}
-
-impl Handled {
-    pub fn with(self, other: Handled) -> Self {
-        Handled {
-            places: self.places || other.places,
-            lookups: self.lookups || other.lookups,
-            values: self.values || other.values,
-            conflicts: self.conflicts || other.conflicts,
-            rows: self.rows || other.rows,
-        }
     }
 }

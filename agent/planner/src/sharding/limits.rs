@@ -8,7 +8,7 @@ pub const QUERY_DEPTH_MAX: usize = 100;
 pub const TABLE_USES_MAX: usize = 2_000;
 /// Each is compared with all others, so their time grows with the square. A MySQL table has no more columns either.
 pub const AGGREGATES_MAX: usize = 4_096;
-/// Rewrites of rewrites, each of which is planned further down the stack. Every level of views is one.
+/// Rewrites of rewrites. Every level of views is one, and so is every level of nested statements.
 pub const REWRITES_MAX: usize = 200;
 
 /// So many rows may answer one question: they are held by the router.

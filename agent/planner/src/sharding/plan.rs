@@ -5,6 +5,7 @@ pub mod entries;
 pub mod merged;
 pub mod probe;
 pub mod query;
+mod question;
 pub mod shipment;
 pub mod types;
 
@@ -12,10 +13,8 @@ use vt_sql::splice::Text;
 
 use self::entries::Entries;
 use self::merged::Merged;
-use self::probe::{Estimate, Probe};
-use self::query::Query;
+pub use self::question::{Answer, Answers, Question};
 use self::shipment::{NO_ROWS, Shipment};
-use self::types::TypeProbe;
 use crate::sharding::catalog::column::Column;
 pub use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::catalog::sequence::Sequence;
@@ -220,59 +219,6 @@ pub enum StepKind {
     },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Question {
-    /// The columns of a table, for the catalog.
-    Columns { keyspace: String, table: Vec<u8> },
-    /// The keys of a table, for the catalog: [`super::Keys::query`] asks for them.
-    Keys { keyspace: String, table: Vec<u8> },
-    /// The [`super::Details`] of a table, for the catalog.
-    Details { keyspace: String, table: Vec<u8> },
-    /// The sequence has to pass an id that the client has chosen. Then the catalog knows that it has.
-    RaiseSequence { sequence: Sequence, id: u64 },
-    /// The types of expressions whose values go to another server.
-    Types(TypeProbe),
-    /// So many numbers of a sequence, without a gap.
-    Numbers { sequence: Sequence, count: u64 },
-    /// The rows of a query, in the statement's own transaction; [`super::ROWS_ASKED_MAX`] at most.
-    Rows(Query),
-    /// The same in the transaction of [`StepKind::Lookup`].
-    Lookup(Query),
-    /// Statements for that transaction which lock a value of a lookup table, and together change nothing.
-    LockLookup(Vec<Vec<u8>>),
-    /// All that the statement reads from now on has to come from one snapshot of each replica set.
-    Snapshot,
-    /// Join keys. It implies [`Question::Snapshot`].
-    Probe(Probe),
-    /// An EXPLAIN.
-    Estimates(Part),
-    /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
-    Attempt(Query),
-    /// An attempt on a separate connection, at READ UNCOMMITTED. It sees the latest rows, the client's own changes included, and neither
-    /// locks them nor starts the client's snapshot. It begins the client's transaction, for the locks that follow.
-    Uncommitted(Query),
-}
-
-/// What was found out, in the order of the questions; columns and keys are in the catalog.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// As [`TypeProbe::types`] returns them.
-    Types(Vec<Option<Column>>),
-    /// The first of them.
-    Numbers(u64),
-    /// Each as [`super::Reading::literals`] writes it.
-    Rows(Vec<Vec<Vec<u8>>>),
-    Estimates(Vec<Estimate>),
-    /// The answer to [`Question::Snapshot`] and [`Question::LockLookup`], and to a probe whose rows are too large or have no exact literals.
-    Nothing,
-    /// See [`Plan::rows_expected`].
-    Returned(u64),
-    /// An attempted query has more rows than [`Query::rows_max`] or too many bytes, or needs too many rows from other replica sets.
-    TooLarge,
-    /// An attempted query was refused, or raised warnings, which a write in strict mode would turn into errors.
-    Unusable,
-}
-
 /// A statement's way, with what has to be read before.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
@@ -286,10 +232,12 @@ pub struct Plan {
     pub reads_clock: bool,
     pub scatter: Scatter,
     /// The query joins only the first rows of a table, and its answer is right only if it has so many rows. Otherwise it is
-    /// planned again, with [`Answer::Returned`] as one more answer.
+    /// planned again, with its number of rows in [`Answers::returned`].
     pub rows_expected: Option<u64>,
     /// With `rows_expected`: the answers that have led to this plan.
-    pub answers: Vec<Answer>,
+    pub answers: Answers,
+    /// The passes that rewrote or planned it, or queried a server for it. Each is named once.
+    pub passes: Vec<&'static str>,
 }
 
 impl Plan {
@@ -317,7 +265,8 @@ impl Plan {
             reads_clock: false,
             scatter: Scatter::default(),
             rows_expected: None,
-            answers: Vec::new(),
+            answers: Answers::default(),
+            passes: Vec::new(),
         }
     }
 }

@@ -5,12 +5,19 @@ use vt_sql::{LexOptions, syntax::Modes};
 
 use crate::sharding::catalog::Catalog;
 use crate::sharding::context::{Statement, with_context};
-use crate::sharding::dispatch::rewritten;
-use crate::sharding::dml::update_delete;
-use crate::sharding::plan::{Plan, Route};
+use crate::sharding::dml::in_place;
+use crate::sharding::passes::pass::{Pass, PassFunction, PassResult, pass, planned};
+use crate::sharding::passes::{PLAIN_SYNTAX, REFERENCE_SOURCES};
+use crate::sharding::plan::{Answers, Plan, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::target::Target;
-use crate::sharding::table;
+use crate::sharding::{pass_loop, table};
+
+const PASSES: &[Pass] = &[
+    PLAIN_SYNTAX,
+    REFERENCE_SOURCES,
+    pass("first_shard", PassFunction::Text(in_first_shard)),
+];
 
 /// Plans a statement to be prepared and not to be run: every table is its part in one shard.
 pub fn shape(
@@ -19,21 +26,17 @@ pub fn shape(
     modes: Modes,
     catalog: &dyn Catalog,
 ) -> Result<Plan, Refusal> {
-    let mut plan = with_context(options, modes, catalog, &[], |context| {
-        let mut text = sql.to_vec();
-        while let Some(next) = context.with(&text, rewritten)? {
-            text = next;
-        }
-        context.with(&text, in_first_shard)
+    let mut plan = with_context(options, modes, catalog, &Answers::default(), |context| {
+        pass_loop::plan(context, PASSES, sql)
     })?;
     // Rows of other servers would change nothing of it.
     plan.fetches.clear();
     Ok(plan)
 }
 
-fn in_first_shard(statement: &Statement<'_>) -> Result<Route, Refusal> {
+fn in_first_shard(statement: &Statement<'_>) -> PassResult {
     if let Some(question) = table::unknown(statement) {
-        return Ok(Route::Ask(question));
+        return planned(Route::Ask(question));
     }
     // The first shard has the views, too.
     let mut all = table::stored(statement)?;
@@ -43,8 +46,8 @@ fn in_first_shard(statement: &Statement<'_>) -> Result<Route, Refusal> {
     }
     let changed = all.iter().find(|it| statement.names.table(it.id).changes);
     let target = changed.map_or_else(|| Target::of(&all), |it| Target::at(&it.keyspace, 0));
-    Ok(match all.is_empty() {
+    planned(match all.is_empty() {
         true => Route::Anywhere,
-        false => Route::One(update_delete::part(statement, target, &all)?),
+        false => Route::One(in_place::part(statement, target, &all)?),
     })
 }

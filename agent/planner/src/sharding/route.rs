@@ -16,17 +16,16 @@ use crate::sharding::context::Statement;
 use crate::sharding::lookup;
 use crate::sharding::plan::Scatter;
 use crate::sharding::refusal::Refusal;
-use crate::sharding::table::{RoutedTable, stored};
+use crate::sharding::table::RoutedTable;
 
-/// The tables of all keyspaces, with the shards that matter.
-pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {
-    let mut all = stored(statement)?;
+/// Leaves each table the shards that matter.
+pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Result<(), Refusal> {
     for index in 0..all.len() {
         let mut used = all[index].clone();
-        limit(statement, &all, &mut used);
+        limit(statement, all, &mut used);
         all[index] = used;
     }
-    follow_joins(statement, &mut all);
+    follow_joins(statement, all);
     for used in all.iter_mut().filter(|it| it.shards.len() > 1) {
         let shards = used.keyspace.shards;
         let is_there = |it: &usize| !statement.catalog.is_left_out(shards[*it].set);
@@ -62,7 +61,7 @@ pub fn used<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refus
         Some(used) => Err(Refusal::Scatter(
             String::from_utf8_lossy(&used.name).into_owned(),
         )),
-        None => Ok(all),
+        None => Ok(()),
     }
 }
 

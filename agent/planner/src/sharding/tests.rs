@@ -2,6 +2,7 @@
 //! expected plan and an empty line.
 
 mod join_keys;
+mod passes;
 mod shop;
 mod writes;
 
@@ -55,20 +56,23 @@ fn describe(sql: &str) -> String {
 
     let (options, modes) = (LexOptions::default(), Modes::default());
 
-    let (mut answers, mut asked) = (Vec::new(), String::new());
+    let (mut answers, mut asked) = (Answers::default(), String::new());
     loop {
         let plan = match route(sql.as_bytes(), &options, modes, &shop, &answers) {
             Ok(plan) => plan,
             Err(refusal) => return format!("{asked}{}: {refusal}\n", refusal.code()),
         };
-        answers.push(match &plan.route {
-            Route::Ask(Question::Numbers {
+        let Route::Ask(question) = &plan.route else {
+            return asked + &show(&plan);
+        };
+        let answer = match question {
+            Question::Numbers {
                 sequence, count, ..
-            }) => {
+            } => {
                 asked = format!("{count} of {}\n", String::from_utf8_lossy(&sequence.table));
                 Answer::Numbers(1001)
             }
-            Route::Ask(Question::Types(probe)) => {
+            Question::Types(probe) => {
                 asked += &format!("types from {}", show_part(&probe.part));
                 Answer::Types(vec![
                     Some(Column::of_type("", "bigint", "bigint"));
@@ -76,12 +80,11 @@ fn describe(sql: &str) -> String {
                 ])
             }
             // These plans are those without join keys. `join_keys` has the others.
-            Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
-            Route::Ask(Question::Probe(_) | Question::Snapshot | Question::LockLookup(_)) => {
-                Answer::Nothing
-            }
+            Question::Estimates(_) => Answer::Estimates(Vec::new()),
+            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
             _ => return asked + &show(&plan),
-        });
+        };
+        answers.add(question.clone(), answer);
     }
 }
 
@@ -137,7 +140,8 @@ fn show(plan: &Plan) -> String {
 fn a_plan_holds_for_other_values() {
     let shop = shop();
     let (options, modes) = (LexOptions::default(), Modes::default());
-    let plan = |sql: &str| match route(sql.as_bytes(), &options, modes, &shop, &[]) {
+    let plan = |sql: &str| match route(sql.as_bytes(), &options, modes, &shop, &Answers::default())
+    {
         Ok(Plan {
             route: Route::One(part),
             ..
@@ -230,7 +234,7 @@ fn a_scatter_can_be_forbidden() {
             &LexOptions::default(),
             Modes::default(),
             &shop,
-            &[],
+            &Answers::default(),
         );
         assert_eq!(matches!(found, Err(Refusal::Scatter(_))), scatters, "{sql}");
     }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::Rows;
 use crate::sharding::{Part, Plan, Question, Route, StepKind};
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Operator {
     operator_type: &'static str,
@@ -20,17 +20,15 @@ struct Operator {
     query: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     inputs: Vec<Operator>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    passes: Vec<&'static str>,
 }
 
 impl Operator {
     fn new(operator_type: &'static str) -> Self {
         Operator {
             operator_type,
-            table: None,
-            replica_set: None,
-            schema: None,
-            query: None,
-            inputs: Vec::new(),
+            ..Operator::default()
         }
     }
 }
@@ -43,6 +41,7 @@ pub fn plan(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Rows {
         ..part("RowsForOtherServer", &fetch.part, plan, sets)
     });
     root.inputs.splice(0..0, fetches);
+    root.passes.clone_from(&plan.passes);
     let mut rows = Rows::new(&["JSON"]);
     // It has nothing that JSON could not say.
     let text = serde_json::to_string_pretty(&root).unwrap_or_default();
@@ -85,23 +84,21 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
         }
         // A plan that is whole asks nothing.
         Route::Ask(question) => {
-            let (operator_type, asked) = match question {
-                Question::Columns { table, .. } => ("ColumnsFirst", table),
-                Question::Keys { table, .. } => ("KeysFirst", table),
-                Question::Types(probe) => ("TypesFirst", &probe.part.text.bytes),
-                Question::Details { table, .. } => ("DetailsFirst", table),
-                Question::Numbers { sequence, .. } | Question::RaiseSequence { sequence, .. } => {
-                    ("NumbersFirst", &sequence.table)
-                }
-                Question::Rows(query)
-                | Question::Attempt(query)
-                | Question::Uncommitted(query)
-                | Question::Lookup(query) => ("RowsFirst", &query.sql),
+            let operator_type = match question {
+                Question::Columns { .. } => "ColumnsFirst",
+                Question::Keys { .. } => "KeysFirst",
+                Question::Types(_) => "TypesFirst",
+                Question::Details { .. } => "DetailsFirst",
+                Question::Numbers { .. } | Question::RaiseSequence { .. } => "NumbersFirst",
+                Question::Rows(_)
+                | Question::Attempt(_)
+                | Question::Uncommitted(_)
+                | Question::Lookup(_) => "RowsFirst",
                 Question::LockLookup(_) => return Operator::new("LocksFirst"),
-                Question::Estimates(part) => ("EstimatesFirst", &part.text.bytes),
+                Question::Estimates(_) => "EstimatesFirst",
                 Question::Snapshot | Question::Probe(_) => return Operator::new("JoinKeysFirst"),
             };
-            asking(operator_type, asked)
+            asking(operator_type, question.subject())
         }
     }
 }

@@ -150,6 +150,7 @@ fn a_plan_names_servers_schemas_and_texts() {
         let whole = Plan {
             fetches,
             route,
+            passes: vec!["exists", "target"],
             ..Plan::of(Route::Anywhere)
         };
         let rows = plan(b"SELECT 1", &whole, &|set| format!("set{set}"));
@@ -164,7 +165,8 @@ fn a_plan_names_servers_schemas_and_texts() {
         "Inputs": [{
             "OperatorType": "RowsForOtherServer", "Table": "customer", "ReplicaSet": "set1", "Schema": "shop$80_",
             "Query": "SELECT 2"
-        }]
+        }],
+        "Passes": ["exists", "target"]
     });
     assert_eq!(explained(vec![fetch], Route::One(one)), expected);
     let each = Route::Each(vec![part(0, "a", "DELETE 1"), part(1, "b", "DELETE 2")]);

@@ -39,7 +39,7 @@ pub fn keys(sql: &[u8], from: usize, options: &LexOptions, modes: Modes) -> Resu
         problem => Refusal::Construct(problem.to_string()),
     })?;
     let names = Names::of(&tree, sql, &());
-    let reader = Reader {
+    let reader = UsageReader {
         sql,
         tree: &tree,
         names: &names,
@@ -50,13 +50,13 @@ pub fn keys(sql: &[u8], from: usize, options: &LexOptions, modes: Modes) -> Resu
     Ok(rows)
 }
 
-struct Reader<'a> {
+struct UsageReader<'a> {
     sql: &'a [u8],
     tree: &'a Tree,
     names: &'a Names,
 }
 
-impl Reader<'_> {
+impl UsageReader<'_> {
     fn usage(&self) -> Usage {
         let statement_type = match self.tree.kind(self.tree.root()) {
             NodeKind::Insert { replace: true, .. } => "REPLACE",

@@ -6,11 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use serde_json::json;
-use vt_planner::sharding::{Answer, Column, Keys, Question, Route, route};
+use vt_planner::sharding::{Answer, Answers, Column, Keys, Question, Route, route};
 use vt_sql::{LexOptions, syntax::Modes};
 use vt_vschema::Keyspace;
 
-use super::tables::{Known, Table, needed};
+use super::tables::{KnownColumns, Table, needed};
 use super::{others, read};
 use crate::world::World;
 
@@ -45,7 +45,7 @@ fn world_of(text: &str) -> Result<World> {
     let mut tables: BTreeMap<String, Table> = BTreeMap::new();
     for table in text
         .lines()
-        .filter_map(|sql| needed(sql, &world, &Known::default(), true))
+        .filter_map(|sql| needed(sql, &world, &KnownColumns::default(), true))
         .flatten()
     {
         tables
@@ -89,7 +89,7 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
     if !others::is_query(sql) {
         return others::reach(sql, world).map(drop);
     }
-    let mut answers = Vec::new();
+    let mut answers = Answers::default();
     loop {
         let plan = route(
             sql.as_bytes(),
@@ -98,21 +98,20 @@ fn planned(sql: &str, world: &World) -> Result<(), String> {
             world,
             &answers,
         );
-        answers.push(match plan.map_err(|it| it.to_string())?.route {
-            Route::Ask(Question::Types(_)) => Answer::Types(Vec::new()),
-            Route::Ask(Question::Estimates(_)) => Answer::Estimates(Vec::new()),
-            Route::Ask(Question::Probe(_) | Question::Snapshot | Question::LockLookup(_)) => {
-                Answer::Nothing
-            }
-            Route::Ask(Question::Numbers { .. }) => Answer::Numbers(1),
-            Route::Ask(
-                Question::Rows(_)
-                | Question::Lookup(_)
-                | Question::Attempt(_)
-                | Question::Uncommitted(_),
-            ) => Answer::Rows(Vec::new()),
-            Route::Ask(question) => return Err(format!("{question:?}")),
-            _ => return Ok(()),
-        });
+        let Route::Ask(question) = plan.map_err(|it| it.to_string())?.route else {
+            return Ok(());
+        };
+        let answer = match question {
+            Question::Types(_) => Answer::Types(Vec::new()),
+            Question::Estimates(_) => Answer::Estimates(Vec::new()),
+            Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
+            Question::Numbers { .. } => Answer::Numbers(1),
+            Question::Rows(_)
+            | Question::Lookup(_)
+            | Question::Attempt(_)
+            | Question::Uncommitted(_) => Answer::Rows(Vec::new()),
+            _ => return Err(format!("{question:?}")),
+        };
+        answers.add(question, answer);
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 use vt_vschema::vindex::Destination;
 
-use super::court::with_values;
+use super::comparison::with_values;
 use super::rows::{Maker, value};
 use super::tables::Table;
-use crate::world::{Place, World};
+use crate::world::{TestKeyspace, World};
 
 /// Whether the plan's only operator reaches these schemas. None: it has several, or says it in another way.
 pub fn is_same(
@@ -45,7 +45,7 @@ pub fn is_same(
     )
 }
 
-fn by_values(operator: &Json, place: &Place, tables: &[Table]) -> Option<Vec<usize>> {
+fn by_values(operator: &Json, place: &TestKeyspace, tables: &[Table]) -> Option<Vec<usize>> {
     let name = operator["Vindex"].as_str()?;
     let makers = || tables.iter().map(|it| Maker::new(it, place));
     // Vitess tells the id of a pinned table as a value of `binary`.

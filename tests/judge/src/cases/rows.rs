@@ -8,7 +8,7 @@ use vt_vschema::{
 };
 
 use super::tables::Table;
-use crate::world::Place;
+use crate::world::TestKeyspace;
 
 /// The unsharded keyspace with the tables of all lookup vindexes.
 pub const LOOKUPS: &str = "lookups";
@@ -34,12 +34,12 @@ fn quoted(name: &str) -> String {
 
 pub struct Maker<'a> {
     table: &'a Table,
-    place: &'a Place,
+    place: &'a TestKeyspace,
     pub described: Option<&'a CompiledTable>,
 }
 
 impl<'a> Maker<'a> {
-    pub fn new(table: &'a Table, place: &'a Place) -> Self {
+    pub fn new(table: &'a Table, place: &'a TestKeyspace) -> Self {
         Maker {
             table,
             place,

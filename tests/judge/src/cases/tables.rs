@@ -41,9 +41,9 @@ impl Table {
 
 /// The columns of the tables in the files of a folder, which are called as their keyspaces.
 #[derive(Default)]
-pub struct Known(BTreeMap<(String, String), Vec<(String, String)>>);
+pub struct KnownColumns(BTreeMap<(String, String), Vec<(String, String)>>);
 
-impl Known {
+impl KnownColumns {
     pub fn read(folder: &Path) -> Result<Self> {
         let mut known = BTreeMap::new();
         for keyspace in ["main", "user"] {
@@ -73,7 +73,7 @@ impl Known {
                 }
             }
         }
-        Ok(Known(known))
+        Ok(KnownColumns(known))
     }
 
     fn columns(&self, keyspace: &str, table: &str) -> &[(String, String)] {
@@ -83,7 +83,12 @@ impl Known {
 }
 
 /// All stored tables of a statement in which every name has its keyspace, perhaps only with columns that are certainly theirs.
-pub fn needed(sql: &str, world: &World, known: &Known, is_certain: bool) -> Option<Vec<Table>> {
+pub fn needed(
+    sql: &str,
+    world: &World,
+    known: &KnownColumns,
+    is_certain: bool,
+) -> Option<Vec<Table>> {
     let text = sql.as_bytes();
     let tree = parse(text, &LexOptions::default(), Modes::default()).ok()?;
     let names = Names::of(&tree, text, &());

@@ -6,8 +6,8 @@ use anyhow::Result;
 use mysql_async::{Conn, Value};
 
 use crate::generate::dice::Dice;
-use crate::outcome::{Cells, Outcome, run};
 use crate::report::Report;
+use crate::statement_result::{Cells, StatementResult, run};
 
 /// It writes, with or without a transaction.
 pub const WRITER: usize = 0;
@@ -38,8 +38,8 @@ pub fn literal(cell: &Option<Vec<u8>>) -> String {
 }
 
 /// 1146 is also the router's error for a table that has lost its vschema entry.
-fn is_refusal(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed { code, message } if *code == 1235 || *code == 1146 && message.contains("vschema"))
+fn is_refusal(outcome: &StatementResult) -> bool {
+    matches!(outcome, StatementResult::Failed { code, message } if *code == 1235 || *code == 1146 && message.contains("vschema"))
 }
 
 impl<'a> Run<'a> {
@@ -78,20 +78,20 @@ impl<'a> Run<'a> {
     }
 
     /// Runs it only at the router.
-    pub async fn at_router(&mut self, session: usize, sql: &str) -> Result<Outcome> {
+    pub async fn at_router(&mut self, session: usize, sql: &str) -> Result<StatementResult> {
         let outcome = run(&mut self.pairs[session].sharded, sql.as_bytes()).await?;
         self.note(session, sql, &outcome);
         Ok(outcome)
     }
 
-    pub fn note(&mut self, session: usize, sql: &str, outcome: &Outcome) {
+    pub fn note(&mut self, session: usize, sql: &str, outcome: &StatementResult) {
         let error = outcome
             .code()
             .map_or(String::new(), |code| format!(" -- {code}"));
         self.history.push(format!("{session}: {sql}{error}"));
     }
 
-    pub async fn at_server(&mut self, session: usize, sql: &str) -> Result<Outcome> {
+    pub async fn at_server(&mut self, session: usize, sql: &str) -> Result<StatementResult> {
         run(&mut self.pairs[session].whole, sql.as_bytes()).await
     }
 
@@ -107,7 +107,7 @@ impl<'a> Run<'a> {
         session: usize,
         kind: &'static str,
         sql: &str,
-        found: &Outcome,
+        found: &StatementResult,
     ) -> Result<bool> {
         if is_refusal(found) {
             self.report.add_refused(kind, sql);
@@ -125,13 +125,13 @@ impl<'a> Run<'a> {
         Ok(found.code().is_none())
     }
 
-    pub fn count(&mut self, kind: &'static str, outcome: &Outcome) {
+    pub fn count(&mut self, kind: &'static str, outcome: &StatementResult) {
         if outcome.code().is_none() {
             *self.report.paths.entry(kind).or_default() += 1;
         }
     }
 
-    pub fn compare(&mut self, sql: &str, expected: &Outcome, found: &Outcome) {
+    pub fn compare(&mut self, sql: &str, expected: &StatementResult, found: &StatementResult) {
         self.report.compared += 1;
         if !expected.is_like(found) && !self.has_failed {
             self.has_failed = true;
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns the server's answer. None: the router refuses the query.
-    async fn read(&mut self, session: usize, sql: &str) -> Result<Option<Outcome>> {
+    async fn read(&mut self, session: usize, sql: &str) -> Result<Option<StatementResult>> {
         let expected = self.at_server(session, sql).await?;
         let found = run(&mut self.pairs[session].sharded, sql.as_bytes()).await?;
         if is_refusal(&found) {
@@ -173,7 +173,7 @@ impl<'a> Run<'a> {
 
     /// Reads the whole table, and then looks for each value of each column.
     pub async fn find_rows(&mut self, session: usize, table: &str) -> Result<()> {
-        let Some(Outcome::Rows { columns, rows }) = self
+        let Some(StatementResult::Rows { columns, rows }) = self
             .read(session, &format!("SELECT * FROM {table}"))
             .await?
         else {

@@ -4,7 +4,7 @@
 use anyhow::Result;
 
 use super::sessions::{READER, Run, WRITER, literal};
-use crate::outcome::{Outcome, run};
+use crate::statement_result::{StatementResult, run};
 
 /// More rows would only make each check slower.
 const ROWS_MAX: usize = 8;
@@ -199,7 +199,7 @@ impl Run<'_> {
             run(&mut other.sharded, sql.as_bytes())
         )?;
         let mut both = [first, second];
-        both.sort_by_key(|it| !matches!(it, Outcome::Changed(1)));
+        both.sort_by_key(|it| !matches!(it, StatementResult::Changed(1)));
         for found in both {
             self.note(WRITER, &sql, &found);
             self.follow(WRITER, "upserts at the same time", &sql, &found)

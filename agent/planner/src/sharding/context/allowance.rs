@@ -1,4 +1,4 @@
-//! Limits what planning one statement may take: memory, rewrites, tables and levels of queries.
+//! Limits what planning one statement may take: memory, tables and levels of queries.
 //!
 //! Memory is claimed by estimate before it is used. A limit that is reached refuses the whole statement, even where a
 //! rule would take the error for "this rule does not apply".
@@ -15,7 +15,7 @@ use vt_sql::{
 };
 
 use crate::sharding::catalog::Catalog;
-use crate::sharding::limits::{AGGREGATES_MAX, QUERY_DEPTH_MAX, REWRITES_MAX, TABLE_USES_MAX};
+use crate::sharding::limits::{AGGREGATES_MAX, QUERY_DEPTH_MAX, TABLE_USES_MAX};
 use crate::sharding::refusal::Refusal;
 
 /// For the tree and what the planner derives from it.
@@ -27,9 +27,8 @@ const FREE_BYTES: usize = 1 << 20;
 
 pub struct Allowance<'a> {
     catalog: &'a dyn Catalog,
-    /// Of the texts that are being planned: the statement, its rewrite, and so on.
+    /// Of the texts that are being planned: the current one, and those that it is nested in.
     parsed_bytes: Cell<usize>,
-    rewrites: Cell<usize>,
     /// Of the texts for servers, which live as long as the statement.
     written_bytes: Cell<usize>,
     refusal: RefCell<Option<Refusal>>,
@@ -40,13 +39,12 @@ impl<'a> Allowance<'a> {
         Allowance {
             catalog,
             parsed_bytes: Cell::new(0),
-            rewrites: Cell::new(0),
             written_bytes: Cell::new(0),
             refusal: RefCell::new(None),
         }
     }
 
-    fn refuse(&self, refusal: Refusal) -> Refusal {
+    pub fn refuse(&self, refusal: Refusal) -> Refusal {
         self.refusal.borrow_mut().get_or_insert(refusal).clone()
     }
 
@@ -74,19 +72,11 @@ impl<'a> Allowance<'a> {
         if tokens > TOKENS_MAX {
             return Err(self.refuse(Refusal::Construct(Problem::TooManyTokens.to_string())));
         }
-        let (bytes, rewrites) = (self.parsed_bytes.get(), self.rewrites.get());
-        if rewrites == REWRITES_MAX {
-            let what = format!(
-                "a statement that needs more than {REWRITES_MAX} rewrites, as for views on views; simplify it"
-            );
-            return Err(self.refuse(Refusal::Construct(what)));
-        }
+        let bytes = self.parsed_bytes.get();
         self.parsed_bytes
             .set(bytes + tokens * BYTES_PER_TOKEN + sql.len() * COPIES);
-        self.rewrites.set(rewrites + 1);
         let planned = self.hold().and_then(|()| plan());
         self.parsed_bytes.set(bytes);
-        self.rewrites.set(rewrites);
         planned
     }
 
@@ -95,6 +85,18 @@ impl<'a> Allowance<'a> {
         self.written_bytes
             .set(self.written_bytes.get() + length * COPIES);
         self.hold()
+    }
+
+    /// Collects nested statements, if there is room for all of them. The room is given back for the texts that they become.
+    pub fn collect(
+        &self,
+        texts: impl IntoIterator<Item = Vec<u8>>,
+    ) -> Result<Vec<Vec<u8>>, Refusal> {
+        let before = self.written_bytes.get();
+        let claim = |text: Vec<u8>| self.claim(text.len()).map(|()| text);
+        let all = texts.into_iter().map(claim).collect();
+        self.written_bytes.set(before);
+        all
     }
 
     pub fn is_exceeded(&self) -> bool {

@@ -1,5 +1,4 @@
-//! Matches the planner's questions with the caller's answers, by position. The statement is planned
-//! again after each answer, so it must ask the same questions in the same order each time.
+//! Asks the planner's questions, and finds their answers. The statement is planned again after each answer.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,17 +8,21 @@ use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
 use crate::sharding::plan::types::TypeProbe;
-use crate::sharding::plan::{Answer, NewIds, Part, Question, Scatter, Step};
+use crate::sharding::plan::{Answer, Answers, NewIds, Part, Question, Scatter, Step};
 
 use crate::sharding::refusal::Refusal;
 
 pub struct QuestionLog<'a> {
-    answers: &'a [Answer],
-    /// In their order. None stands for an attempt that returned too few rows.
-    asked: RefCell<Vec<Option<Question>>>,
+    answers: &'a Answers,
+    /// For each question in `answers`, how many of its answers this run of the planner has used.
+    used: Vec<Cell<usize>>,
+    /// The same for [`Answers::returned`].
+    attempts: Cell<usize>,
+    count: Cell<usize>,
     /// The first that has no answer.
     open: RefCell<Option<Question>>,
-    /// This and the next two become the fields of [`crate::sharding::Plan`] with the same names.
+    /// This and the next three become the fields of [`crate::sharding::Plan`] with the same names.
+    pub passes: RefCell<Vec<&'static str>>,
     pub new_ids: RefCell<Option<NewIds>>,
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
@@ -32,10 +35,13 @@ pub struct QuestionLog<'a> {
 }
 
 impl<'a> QuestionLog<'a> {
-    pub fn new(answers: &'a [Answer]) -> Self {
+    pub fn new(answers: &'a Answers) -> Self {
         QuestionLog {
             answers,
-            asked: RefCell::default(),
+            used: vec![Cell::new(0); answers.question_count()],
+            attempts: Cell::default(),
+            count: Cell::default(),
+            passes: RefCell::default(),
             open: RefCell::default(),
             new_ids: RefCell::default(),
             has_sequence: Cell::default(),
@@ -56,19 +62,28 @@ impl<'a> QuestionLog<'a> {
         Refusal::Unanswered
     }
 
-    fn ask(&self, question: Question, repeats: bool) -> Result<&'a Answer, Refusal> {
-        let mut asked = self.asked.borrow_mut();
-        let known = asked
-            .iter()
-            .position(|it| repeats && it.as_ref() == Some(&question));
-        let index = known.unwrap_or_else(|| {
-            asked.push(Some(question.clone()));
-            asked.len() - 1
-        });
-        match self.answers.get(index) {
-            Some(answer) => Ok(answer),
-            None => Err(self.learn(question)),
+    /// How many questions this run has asked, without those for the catalog.
+    pub fn count(&self) -> usize {
+        self.count.get()
+    }
+
+    pub fn note_pass(&self, name: &'static str) {
+        let mut passes = self.passes.borrow_mut();
+        if !passes.contains(&name) {
+            passes.push(name);
         }
+    }
+
+    /// A question that `repeats` always gets its first answer. Any other needs a new answer each time it is asked.
+    fn ask(&self, question: Question, repeats: bool) -> Result<&'a Answer, Refusal> {
+        self.count.update(|it| it + 1);
+        let found = self.answers.find(&question).and_then(|(index, answers)| {
+            let used = &self.used[index];
+            let next = if repeats { 0 } else { used.get() };
+            used.update(|it| it.max(next + 1));
+            answers.get(next)
+        });
+        found.ok_or_else(|| self.learn(question))
     }
 
     /// The types of the expressions that a probe asks about.
@@ -142,18 +157,12 @@ impl<'a> QuestionLog<'a> {
 
     /// For a plan that is right only if it returns `expected` rows: how many it has returned. None: it has not run yet.
     pub fn rows_returned(&self, expected: u64) -> Option<u64> {
-        let mut asked = self.asked.borrow_mut();
-        // Whatever was asked for the plan's text is not asked again.
-        let rest = self.answers.get(asked.len()..).unwrap_or_default();
-        let returned = rest.iter().enumerate().find_map(|(at, it)| match it {
-            Answer::Returned(rows) => Some((at, *rows)),
-            _ => None,
-        });
+        let returned = self.answers.returned.get(self.attempts.get()).copied();
         match returned {
-            Some((at, _)) => asked.extend(std::iter::repeat_n(None, at + 1)),
+            Some(_) => self.attempts.update(|it| it + 1),
             None => self.rows_expected.set(Some(expected)),
         }
-        returned.map(|it| it.1)
+        returned
     }
 
     /// The first of so many numbers.

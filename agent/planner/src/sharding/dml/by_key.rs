@@ -11,9 +11,8 @@ use vt_sql::{
 use vt_vschema::vindex::{Destination, KeyspaceId};
 
 use super::locks::Locks;
-use crate::sharding::context::{Handled, Statement};
+use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::is_literal;
@@ -68,25 +67,6 @@ pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u
 pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let names = statement.names;
     names.block(names.table(used.id).block).tables.len() > 1
-}
-
-/// Several tables, or one in a way that needs all its rows at once.
-pub fn route(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> Result<Route, Refusal> {
-    let mut found = Vec::new();
-    for used in changed {
-        let change = Change::of(statement, all, used, &|_| false)?;
-        let rows = change.rows(&[])?;
-        found.push((change, rows));
-    }
-    let mut steps = Vec::new();
-    for (change, rows) in found {
-        steps.extend(change.by_key(&rows, Handled::default())?);
-    }
-    Ok(Route::Steps(steps))
 }
 
 impl<'s, 'a> Change<'s, 'a> {
@@ -402,25 +382,21 @@ impl<'s, 'a> Change<'s, 'a> {
         groups.into_values().collect()
     }
 
-    /// Changes these rows alone.
-    pub fn by_key(&self, rows: &[MatchedRow<'_>], handled: Handled) -> Result<Vec<Step>, Refusal> {
+    /// The statements that change these rows alone. Each is written when it is needed.
+    pub fn by_key(
+        &self,
+        rows: &[MatchedRow<'_>],
+    ) -> Result<impl Iterator<Item = Vec<u8>>, Refusal> {
         let count = match !self.asked.is_empty() && self.sets_unique()? {
             // In their order, for each may need the place that another one leaves.
             true => 1,
             false => KEYS_PER_STATEMENT,
         };
-        let handled = Handled {
-            rows: true,
-            ..handled
-        };
-        let mut steps = Vec::new();
-        for rows in self.groups(rows) {
-            for rows in rows.chunks(count) {
-                let text = self.text(rows);
-                steps.extend(counted(self.statement.again(&text, handled)?));
-            }
+        let mut batches = Vec::new();
+        for group in self.groups(rows) {
+            batches.extend(group.chunks(count).map(<[_]>::to_vec));
         }
-        Ok(steps)
+        Ok(batches.into_iter().map(|rows| self.text(&rows)))
     }
 
     /// Whether rows may be in the way of each other.
@@ -537,17 +513,4 @@ impl<'s, 'a> Change<'s, 'a> {
         ]
         .concat()
     }
-}
-
-/// The parts of a plan as steps.
-pub fn counted(route: Route) -> Vec<Step> {
-    let parts = match route {
-        Route::One(part) => vec![part],
-        Route::Each(parts) | Route::Appended(parts) => parts,
-        Route::Steps(steps) => return steps,
-        Route::Anywhere | Route::Merged(_) | Route::Ask(_) => Vec::new(),
-    };
-    let parts = parts.into_iter().map(StepKind::Part);
-    let parts = parts.map(|part| Step::new(part, true));
-    parts.collect()
 }

@@ -2,7 +2,7 @@
 
 use vt_sql::{
     splice::{Splices, quoted_name},
-    syntax::{NodeId, NodeKind},
+    syntax::{NodeId, NodeKind, names::Owner},
 };
 
 use super::insert_rows::{InsertRows, Value};
@@ -82,4 +82,23 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
         }
         splices.apply(statement.sql).bytes
     }
+}
+
+/// Whether the expression is the column itself, or `LAST_INSERT_ID(column)`, by which an upsert reports the id of the row that it met.
+pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> bool {
+    let tree = statement.tree;
+    let value = match tree.children(value).collect::<Vec<_>>()[..] {
+        [name, argument]
+            if matches!(tree.kind(value), NodeKind::Call { .. })
+                && statement.text(name).eq_ignore_ascii_case(b"LAST_INSERT_ID") =>
+        {
+            argument
+        }
+        _ => value,
+    };
+    let owner = statement.names.column(tree.bare(value)).map(|it| it.owner);
+    matches!(owner, Some(Owner::Table(table)) if statement.names.table(table).changes)
+        && statement
+            .column_name(value)
+            .is_some_and(|it| it.eq_ignore_ascii_case(column))
 }

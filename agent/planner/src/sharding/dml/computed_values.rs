@@ -10,34 +10,22 @@ use vt_sql::{
 
 use super::insert::Insert;
 use super::insert_rows::InsertRows;
-use crate::sharding::context::{Handled, Statement};
-use crate::sharding::plan::Route;
+use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 
 /// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.
 const VALUES_PER_QUERY: usize = 250;
 
-/// The statement with these values as literals, planned again.
-pub fn again(
-    insert: &Insert<'_, '_>,
-    given: &InsertRows<'_>,
-    values: &[NodeId],
-) -> Result<Route, Refusal> {
-    let handled = Handled {
-        values: true,
-        ..Handled::default()
-    };
-    insert
-        .statement
-        .again(&with_literals(insert, given, values)?, handled)
-}
-
+/// The statement with these values as literals. None: there are no values.
 pub fn with_literals(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
     values: &[NodeId],
-) -> Result<Vec<u8>, Refusal> {
+) -> Result<Option<Vec<u8>>, Refusal> {
+    if values.is_empty() {
+        return Ok(None);
+    }
     let statement = insert.statement;
     let rows = given.rows.iter();
     let targets: BTreeMap<_, _> = rows
@@ -70,7 +58,7 @@ pub fn with_literals(
             splices.replace(statement.tree.span(*value), literal.clone());
         }
     }
-    Ok(splices.apply(statement.sql).bytes)
+    Ok(Some(splices.apply(statement.sql).bytes))
 }
 
 /// Whether it can be computed alone: not if it reads other columns of the row.

@@ -12,7 +12,6 @@ use vt_sql::{
 use super::insert::Insert;
 use super::insert_source::{SourceColumn, SourceQuery, target_columns};
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::context::Handled;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Step, StepKind};
@@ -49,7 +48,6 @@ impl<'s, 'a> Batches<'s, 'a> {
             .iter()
             .any(|it| source.block.tables.contains(&it.id))
             && source.block.conditions.len() < CONDITIONS_MAX
-            && statement.handled == Handled::default()
             && !reads_target
             && source.is_divisible();
         is_possible.then_some(Batches { source })

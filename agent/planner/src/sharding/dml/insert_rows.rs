@@ -15,6 +15,20 @@ pub struct InsertRows<'a> {
     /// Those that the rows have values for, in their order.
     pub names: Vec<Vec<u8>>,
     pub rows: Vec<Row>,
+    pub duplicates: Duplicates,
+}
+
+/// What is known of stored rows that have the same unique key as a new one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Duplicates {
+    /// The new row's shard deals with them.
+    LeftToShard,
+    /// The planner has to look for them.
+    Unknown,
+    /// None was found, but nothing is locked that keeps another session from storing one.
+    NoneSoFar,
+    /// The new row's shard updates one, so the lookup tables get no new entries.
+    UpdatedInShard,
 }
 
 pub struct Row {
@@ -52,6 +66,7 @@ impl<'a> InsertRows<'a> {
                 columns,
                 names,
                 rows: vec![Row { node, values }],
+                duplicates: Duplicates::LeftToShard,
             }));
         }
         let Some(values) = tree.child(root, |it| it == NodeKind::Values) else {
@@ -75,7 +90,31 @@ impl<'a> InsertRows<'a> {
             columns,
             names,
             rows,
+            duplicates: Duplicates::LeftToShard,
         }))
+    }
+
+    /// The values of all rows that `is_wanted` accepts, given their column.
+    pub fn values(&self, is_wanted: impl Fn(&[u8], NodeId) -> bool) -> Vec<NodeId> {
+        let values = self
+            .rows
+            .iter()
+            .flat_map(|row| self.names.iter().zip(&row.values));
+        let wanted = values.filter(|(column, value)| is_wanted(column, **value));
+        wanted.map(|(_, value)| *value).collect()
+    }
+
+    /// The expressions in the wanted columns that are neither literals nor DEFAULT.
+    pub fn computed(
+        &self,
+        statement: &Statement<'_>,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Vec<NodeId> {
+        self.values(|column, value| {
+            is_wanted(column)
+                && !is_literal(statement, value)
+                && statement.tree.kind(value) != NodeKind::Default
+        })
     }
 
     pub fn value(&self, row: &Row, column: &str) -> Value<'a> {

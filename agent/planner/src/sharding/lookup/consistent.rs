@@ -30,7 +30,7 @@ use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
 use crate::sharding::plan::entries::{ANY_SHARD, Entries, Entry};
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Plan, Route, Step, StepKind};
+use crate::sharding::plan::{Answers, Plan, Route, Step, StepKind};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
@@ -48,7 +48,7 @@ impl Entries {
         options: &LexOptions,
         modes: Modes,
         catalog: &dyn Catalog,
-        answers: &[Answer],
+        answers: &Answers,
     ) -> Result<Plan, Refusal> {
         with_context(options, modes, catalog, answers, |context| {
             context.with(&self.owner_query(), |statement| {

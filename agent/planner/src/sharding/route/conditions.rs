@@ -29,7 +29,7 @@ pub fn shards(
     let columns = columns
         .iter()
         .map(|it| used.column(statement, it.as_bytes()));
-    let reader = Reader {
+    let reader = ConditionReader {
         statement,
         columns: columns.collect::<Option<_>>()?,
     };
@@ -141,12 +141,12 @@ fn both<'a>(one: Choices<'a>, other: Choices<'a>) -> Choices<'a> {
 }
 
 /// Reads conditions in which every column is one of the table's.
-struct Reader<'s, 'a> {
+struct ConditionReader<'s, 'a> {
     statement: &'s Statement<'a>,
     columns: Vec<&'a Column>,
 }
 
-impl<'a> Reader<'_, 'a> {
+impl<'a> ConditionReader<'_, 'a> {
     fn open(&self) -> Choices<'a> {
         vec![vec![Key::Anywhere; self.columns.len()]]
     }

@@ -10,7 +10,7 @@ use vt_sql::{
 use vt_vschema::vindex::Destination;
 
 use crate::sharding::context::Statement;
-use crate::sharding::plan::Part;
+use crate::sharding::plan::{Part, Route};
 use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, identity, owners};
@@ -73,6 +73,16 @@ pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
                 .replace(span, values.join(&b", "[..]));
         }
     }
+}
+
+/// Adds a hint to the route and its fetches, if a shard gets a long list.
+pub fn with_hints(statement: &Statement<'_>, all: &[RoutedTable<'_>], mut route: Route) -> Route {
+    if all.iter().any(|it| it.reduction.has_long_list) {
+        let hint = |part: &mut Part| skip_index_dives(part, statement.options);
+        route.parts_mut().into_iter().for_each(hint);
+        statement.change_fetches(hint);
+    }
+    route
 }
 
 /// Has the server estimate long lists from its statistics. Otherwise it searches the index twice more for each value, in each shard.

@@ -16,7 +16,7 @@ use vt_sql::syntax::NodeKind;
 
 use self::edges::Edge;
 use self::first_rows::FirstRows;
-use self::keys::Found;
+use self::keys::ProbedRows;
 use self::sizes::{Size, Source};
 use super::target::pushed_down;
 use super::union_branches::limits_rows;
@@ -37,7 +37,7 @@ const CHEAP: u64 = 500;
 /// Adds conditions to the tables, and narrows their shards. If it returns a text, that has to be planned instead.
 pub fn reduce<'a>(
     statement: &Statement<'a>,
-    all: &mut Vec<RoutedTable<'a>>,
+    all: &mut [RoutedTable<'a>],
 ) -> Result<Option<Vec<u8>>, Refusal> {
     if statement.names.tables.len() < 2 || !is_spread(all) || !may_reduce(statement, all) {
         return Ok(None);
@@ -80,7 +80,8 @@ pub fn reduce<'a>(
             None
         });
     }
-    *all = reduce_until_enough(statement, all, &edges, first_rows, &sizes)?;
+    let mut reduced = reduce_until_enough(statement, all, &edges, first_rows, &sizes)?;
+    all.swap_with_slice(&mut reduced);
     for index in absorbed {
         all[index].shards.clear();
     }
@@ -299,7 +300,11 @@ impl<'s, 'a> Reducer<'s, 'a> {
     }
 
     /// Reads the keys that the edges need, if that is worth a round trip, and restricts the table to the rows that it has seen.
-    fn probe(&mut self, index: usize, edges: &[&Edge<'a>]) -> Result<Option<Found<'a>>, Refusal> {
+    fn probe(
+        &mut self,
+        index: usize,
+        edges: &[&Edge<'a>],
+    ) -> Result<Option<ProbedRows<'a>>, Refusal> {
         let (statement, table) = (self.statement, &self.all[index]);
         if table.is_copied && edges.iter().all(|it| it.is_in_shard) {
             return Ok(None);

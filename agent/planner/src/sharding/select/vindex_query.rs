@@ -65,7 +65,7 @@ enum Argument {
 impl VindexQuery {
     pub fn read(sql: &[u8], options: &LexOptions, modes: Modes) -> Result<Self, Refusal> {
         let tree = parse(sql, options, modes).map_err(|error| Refusal::Syntax(error.span.start))?;
-        let reader = Reader {
+        let reader = VindexQueryReader {
             sql,
             options,
             tree: &tree,
@@ -133,13 +133,13 @@ fn hex(bytes: &[u8]) -> String {
     KeyspaceId::from(bytes).to_string()
 }
 
-struct Reader<'a> {
+struct VindexQueryReader<'a> {
     sql: &'a [u8],
     options: &'a LexOptions,
     tree: &'a Tree,
 }
 
-impl Reader<'_> {
+impl VindexQueryReader<'_> {
     fn query(&self) -> Option<VindexQuery> {
         let tree = self.tree;
         let parts: Vec<_> = tree.children(tree.root()).collect();

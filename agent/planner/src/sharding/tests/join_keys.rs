@@ -4,13 +4,12 @@
 use super::shop::check_cases;
 use super::*;
 
-fn answer(question: Option<&Question>, text: &str) -> Answer {
+fn answer(question: &Question, text: &str) -> Answer {
     let rows = text.split(';').filter(|it| !it.trim().is_empty());
     let rows = rows.map(|row| row.split(',').map(str::trim).collect::<Vec<_>>());
     match question {
-        None => panic!("no question for the answer {text}"),
-        Some(Question::Snapshot) => Answer::Nothing,
-        Some(Question::Estimates(_)) => {
+        Question::Snapshot => Answer::Nothing,
+        Question::Estimates(_) => {
             let estimate = |(index, row): (usize, Vec<&str>)| Estimate {
                 select: index + 1,
                 examined: row[0].parse().unwrap(),
@@ -19,7 +18,7 @@ fn answer(question: Option<&Question>, text: &str) -> Answer {
             };
             Answer::Estimates(rows.enumerate().map(estimate).collect())
         }
-        Some(_) => Answer::Rows(
+        _ => Answer::Rows(
             rows.map(|row| row.into_iter().map(Vec::from).collect())
                 .collect(),
         ),
@@ -29,7 +28,7 @@ fn answer(question: Option<&Question>, text: &str) -> Answer {
 fn describe(case: &str) -> String {
     let mut pieces = case.split("\n=");
     let sql = pieces.next().unwrap_or_default().as_bytes();
-    let (shop, mut answers, mut shown) = (shop(), Vec::new(), String::new());
+    let (shop, mut answers, mut shown) = (shop(), Answers::default(), String::new());
     loop {
         let plan = route(
             sql,
@@ -56,10 +55,11 @@ fn describe(case: &str) -> String {
             }
             Some(other) => format!("? {other:?}\n"),
         };
-        match pieces.next() {
-            Some(text) => answers.push(answer(question, text)),
-            None => return shown,
-        }
+        let Some(text) = pieces.next() else {
+            return shown;
+        };
+        let question = question.unwrap_or_else(|| panic!("no question for the answer {text}"));
+        answers.add(question.clone(), answer(question, text));
     }
 }
 

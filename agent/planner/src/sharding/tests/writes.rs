@@ -106,7 +106,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
     shop.locks_sources = !sql.starts_with("/* READ COMMITTED */");
     shop.has_safe_updates = sql.starts_with("/* sql_safe_updates */");
     let (options, modes) = (LexOptions::default(), Modes::default());
-    let mut answers = Vec::new();
+    let mut answers = Answers::default();
     let mut given = given.iter();
     let mut shown = String::new();
     loop {
@@ -129,7 +129,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
                     "? lock: {}\n",
                     String::from_utf8_lossy(&all.join(&b"; "[..]))
                 );
-                answers.push(Answer::Nothing);
+                answers.add(question.clone(), Answer::Nothing);
                 continue;
             }
             Question::Numbers { sequence, count } => {
@@ -141,7 +141,7 @@ fn describe(sql: &str, given: &[&str]) -> String {
         };
         shown += &line;
         match given.next() {
-            Some(text) => answers.push(answer(question, text)),
+            Some(text) => answers.add(question.clone(), answer(question, text)),
             None => return shown,
         }
     }

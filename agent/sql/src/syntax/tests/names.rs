@@ -10,9 +10,9 @@ use crate::syntax::names::{ColumnName, Columns, Names, Owner, Place, Source, Tab
 
 /// The columns of some tables.
 #[derive(Default)]
-pub struct Known<'a>(BTreeMap<&'a str, Vec<&'a str>>);
+pub struct KnownColumns<'a>(BTreeMap<&'a str, Vec<&'a str>>);
 
-impl Columns for Known<'_> {
+impl Columns for KnownColumns<'_> {
     fn has(&self, _: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
         let columns = self.0.get(std::str::from_utf8(table).ok()?)?;
         let is_same = |name: &&str| name.as_bytes().eq_ignore_ascii_case(column);
@@ -20,12 +20,12 @@ impl Columns for Known<'_> {
     }
 }
 
-pub fn known(line: &str) -> Known<'_> {
+pub fn known(line: &str) -> KnownColumns<'_> {
     let tables = line.split(')').filter_map(|table| {
         let (name, columns) = table.split_once('(')?;
         Some((name.trim(), columns.split(", ").collect()))
     });
-    Known(tables.collect())
+    KnownColumns(tables.collect())
 }
 
 #[test]
@@ -52,7 +52,7 @@ struct Described<'a> {
     names: &'a Names,
 }
 
-fn describe(sql: &str, known: &Known<'_>) -> String {
+fn describe(sql: &str, known: &KnownColumns<'_>) -> String {
     let tree = match parse_in(sql, "") {
         Ok(tree) => tree,
         Err(error) => return format!("{error}\n"),

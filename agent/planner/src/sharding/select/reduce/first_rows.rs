@@ -10,7 +10,7 @@ use vt_sql::{
     },
 };
 
-use super::keys::{Found, Row, column_name, primary, question, shard_of};
+use super::keys::{ProbedRows, Row, column_name, primary, question, shard_of};
 use super::sizes::has_conditions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
@@ -170,7 +170,7 @@ impl<'a> FirstRows<'a> {
         statement: &Statement<'a>,
         table: &RoutedTable<'a>,
         mut columns: Vec<&'a Column>,
-    ) -> Result<Option<(Found<'a>, bool)>, Refusal> {
+    ) -> Result<Option<(ProbedRows<'a>, bool)>, Refusal> {
         columns.retain(|it| !self.key.contains(it));
         columns.extend(&self.key);
         let named = self
@@ -204,7 +204,7 @@ impl<'a> FirstRows<'a> {
                 return Ok(None);
             };
             if let Some((rows, is_whole)) = first_of(rows, &merged, per_shard, self.count) {
-                return Ok(Some((Found { columns, rows }, is_whole)));
+                return Ok(Some((ProbedRows { columns, rows }, is_whole)));
             }
         }
         Ok(None)

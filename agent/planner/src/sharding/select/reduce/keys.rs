@@ -28,7 +28,7 @@ pub const SQL_BYTES_MAX: usize = 4 << 20;
 pub type Row = Vec<Vec<u8>>;
 
 /// The rows that a probe has found.
-pub struct Found<'a> {
+pub struct ProbedRows<'a> {
     pub columns: Vec<&'a Column>,
     pub rows: Vec<&'a Row>,
 }
@@ -89,7 +89,7 @@ pub fn probe<'a>(
     columns: Vec<&'a Column>,
     rows_max: usize,
     expects_many: bool,
-) -> Result<Option<Found<'a>>, Refusal> {
+) -> Result<Option<ProbedRows<'a>>, Refusal> {
     let limit = format!(" LIMIT {}", rows_max + 1);
     let head = if expects_many { "DISTINCT " } else { "" };
     let probe = question(
@@ -103,7 +103,7 @@ pub fn probe<'a>(
         .questions
         .probe(probe)?
         .filter(|it| it.len() <= rows_max);
-    Ok(rows.map(|rows| Found {
+    Ok(rows.map(|rows| ProbedRows {
         columns,
         rows: rows.iter().collect(),
     }))
@@ -142,7 +142,7 @@ fn in_list<'v>(name: &[u8], values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u
     }
 }
 
-impl<'a> Found<'a> {
+impl<'a> ProbedRows<'a> {
     fn place(&self, column: &Column) -> Option<usize> {
         let place = self.columns.iter().position(|it| it.name == column.name)?;
         Some(Probe::LEAD + place)

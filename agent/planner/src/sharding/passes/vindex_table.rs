@@ -4,21 +4,21 @@
 use vt_sql::{splice::quoted, syntax::names::Source, value::Value};
 use vt_vschema::vindex::Vindex;
 
-use super::vindex_query::{ShardRange, VindexQuery};
+use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use crate::sharding::catalog::Keyspace;
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::vindex_query::{ShardRange, VindexQuery};
 
-/// None: the statement names no vindex.
-pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
+pub fn run(statement: &Statement<'_>) -> PassResult {
     let Statement {
         sql,
         names,
         catalog,
         ..
     } = statement;
-    names.tables.iter().find_map(|table| {
+    let route = names.tables.iter().find_map(|table| {
         let Source::Stored { schema, name } = table.source else {
             return None;
         };
@@ -32,7 +32,8 @@ pub fn route(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
         let own_table = vindex.lookup().and_then(|it| it.table.rsplit('.').next());
         let is_table = own_table.is_some_and(|it| it.trim_matches('`').as_bytes() == &*name);
         (!is_table).then(|| answer(statement, &keyspace, vindex))
-    })
+    });
+    route.map_or(Ok(Unchanged), |it| planned(it?))
 }
 
 fn answer(

@@ -2,27 +2,31 @@
 //! table that is sharded alike. Each shard runs the statement itself, and no row passes the router.
 
 use vt_sql::splice::{qualified, quoted};
-use vt_vschema::{CompiledTable, TableVindex};
+use vt_vschema::TableVindex;
 
 use super::duplicate_key::may_be_elsewhere;
-use super::insert::{Insert, with_steps};
-use super::insert_source::{SourceColumn, SourceQuery};
+use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use super::sequence;
 use crate::sharding::catalog::column::{Column, ColumnKind};
+use crate::sharding::dml::insert::{Insert, with_steps};
+use crate::sharding::dml::insert_source::{SourceColumn, SourceQuery};
+use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::unit::{Unit, is_sharded_by};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{self, RoutedTable};
 
-/// None: rows may belong into another shard than they come from, or need something from the router.
-pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<Route>, Refusal> {
+/// Leaves the statement unchanged if rows may belong into another shard, or need something from the router.
+pub fn run(insert: &Insert<'_, '_>) -> PassResult {
+    let Some(vschema) = insert.table.table.filter(|_| insert.spreads_query()) else {
+        return Ok(Unchanged);
+    };
     let (Some(source), [primary]) = (SourceQuery::of(insert), &vschema.vindexes[..]) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     let Some(keys) = copied_keys(source, primary) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     let are_integers = keys
         .iter()
@@ -33,22 +37,22 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
         are_integers && keeps_values(keys[0].0.column, keys[0].1),
         insert.table.sequence(insert.statement),
     ) {
-        return insert.whole(*shard).map(Some);
+        return planned(insert.whole(*shard)?);
     }
     // Texts that are equal for DISTINCT may lie in different shards.
     if source.is_distinct() && !are_integers
         || !keys.iter().all(|(from, to)| keeps_values(from.column, to))
     {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     let Some(unit) = unit(source) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     if insert.check_duplicates(vschema).is_err()
         || may_be_elsewhere(insert, vschema, None)?
         || may_need_numbers(source, primary)?
     {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     sequence::raise_afterwards(insert.statement, insert.table);
     let parts = unit.anchor.shards.iter().map(|shard| {
@@ -58,10 +62,7 @@ pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Option<
         }
         Target::at(&insert.table.keyspace, *shard).part(insert.statement, &here, Some(*shard))
     });
-    Ok(Some(with_steps(
-        Vec::new(),
-        parts.collect::<Result<_, _>>()?,
-    )))
+    planned(with_steps(Vec::new(), parts.collect::<Result<_, _>>()?))
 }
 
 /// Each column of the target's sharding key with its source, if those are the key of one table with the same vindex.

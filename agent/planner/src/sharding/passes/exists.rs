@@ -6,14 +6,14 @@ use vt_sql::{
     syntax::{NodeKind, names::Block},
 };
 
-use super::listing::combines_rows;
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::context::Statement;
 use crate::sharding::route::unit::Unit;
+use crate::sharding::select::listing::combines_rows;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
 
-/// The statement with those limits. None: it needs none.
-pub fn with_limits<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<Vec<u8>> {
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let Statement {
         tree, names, sql, ..
     } = statement;
@@ -38,8 +38,8 @@ pub fn with_limits<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Op
         }
     }
     if splices.is_empty() {
-        return None;
+        return Ok(Unchanged);
     }
     keep_names(tree, sql, &mut splices);
-    Some(splices.apply(sql).bytes)
+    rewritten(splices.apply(sql).bytes)
 }

@@ -11,7 +11,7 @@ use vt_planner::sharding::ResultColumn;
 pub type Cells = Vec<Option<Vec<u8>>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum StatementResult {
     Rows {
         columns: Vec<Column>,
         rows: Vec<Cells>,
@@ -34,12 +34,12 @@ pub struct Column {
 }
 
 /// Runs one statement by the text protocol.
-pub async fn run(conn: &mut Conn, sql: &[u8]) -> Result<Outcome> {
+pub async fn run(conn: &mut Conn, sql: &[u8]) -> Result<StatementResult> {
     run_with(conn, sql, &[]).await
 }
 
 /// With values it is prepared and executed.
-pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<Outcome> {
+pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<StatementResult> {
     let done = async {
         if values.is_empty() {
             return outcome(conn.query_iter(sql).await?).await;
@@ -52,7 +52,7 @@ pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<O
     };
     match done.await {
         Ok(outcome) => Ok(outcome),
-        Err(Error::Server(error)) => Ok(Outcome::Failed {
+        Err(Error::Server(error)) => Ok(StatementResult::Failed {
             code: error.code,
             message: error.message,
         }),
@@ -62,19 +62,19 @@ pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<O
 
 async fn outcome(
     mut result: QueryResult<'_, 'static, impl Protocol>,
-) -> mysql_async::Result<Outcome> {
+) -> mysql_async::Result<StatementResult> {
     let columns = result.columns();
     let rows: Vec<Row> = result.collect().await?;
     let affected = result.affected_rows();
     let Some(columns) = columns.filter(|it| !it.is_empty()) else {
-        return Ok(Outcome::Changed(affected));
+        return Ok(StatementResult::Changed(affected));
     };
     let cell = |value: Value| match value {
         Value::Bytes(bytes) => Some(bytes),
         Value::NULL => None,
         other => Some(other.as_sql(true).into_bytes()),
     };
-    Ok(Outcome::Rows {
+    Ok(StatementResult::Rows {
         columns: columns.iter().map(describe).collect(),
         rows: rows
             .into_iter()
@@ -134,10 +134,10 @@ pub enum Difference {
     Affected,
 }
 
-impl Outcome {
+impl StatementResult {
     pub fn into_rows(self) -> Vec<Cells> {
         match self {
-            Outcome::Rows { rows, .. } => rows,
+            StatementResult::Rows { rows, .. } => rows,
             _ => Vec::new(),
         }
     }
@@ -145,21 +145,24 @@ impl Outcome {
     /// The number of its error.
     pub fn code(&self) -> Option<u16> {
         match self {
-            Outcome::Failed { code, .. } => Some(*code),
+            StatementResult::Failed { code, .. } => Some(*code),
             _ => None,
         }
     }
 
     /// Whether both are the same but for the order of rows.
-    pub fn is_like(&self, other: &Outcome) -> bool {
+    pub fn is_like(&self, other: &StatementResult) -> bool {
         matches!(self.difference(other), None | Some(Difference::Order))
     }
 
     /// Both answers without the rows that they share, unless only their order differs.
-    pub fn beside(&self, found: &Outcome) -> String {
+    pub fn beside(&self, found: &StatementResult) -> String {
         let (mut one, mut other) = (self.clone(), found.clone());
-        if let (Outcome::Rows { rows, .. }, Outcome::Rows { rows: others, .. }, false) =
-            (&mut one, &mut other, self.is_like(found))
+        if let (
+            StatementResult::Rows { rows, .. },
+            StatementResult::Rows { rows: others, .. },
+            false,
+        ) = (&mut one, &mut other, self.is_like(found))
         {
             others.sort_unstable();
             rows.retain(|row| {
@@ -172,18 +175,21 @@ impl Outcome {
         format!("only on one server:\n{one}only over shards:\n{other}")
     }
 
-    pub fn difference(&self, other: &Outcome) -> Option<Difference> {
+    pub fn difference(&self, other: &StatementResult) -> Option<Difference> {
         match (self, other) {
-            (Outcome::Failed { code: one, .. }, Outcome::Failed { code: two, .. }) => {
-                (one != two).then_some(Difference::Error)
+            (
+                StatementResult::Failed { code: one, .. },
+                StatementResult::Failed { code: two, .. },
+            ) => (one != two).then_some(Difference::Error),
+            (StatementResult::Failed { .. }, _) | (_, StatementResult::Failed { .. }) => {
+                Some(Difference::Error)
             }
-            (Outcome::Failed { .. }, _) | (_, Outcome::Failed { .. }) => Some(Difference::Error),
-            (Outcome::Changed(one), Outcome::Changed(two)) => {
+            (StatementResult::Changed(one), StatementResult::Changed(two)) => {
                 (one != two).then_some(Difference::Affected)
             }
             (
-                Outcome::Rows { columns, rows },
-                Outcome::Rows {
+                StatementResult::Rows { columns, rows },
+                StatementResult::Rows {
                     columns: other_columns,
                     rows: other_rows,
                 },
@@ -209,8 +215,9 @@ impl Outcome {
     }
 
     /// Whether these columns have the same values, row by row.
-    pub fn has_same(&self, other: &Outcome, places: &[usize]) -> bool {
-        let (Outcome::Rows { columns, rows }, Outcome::Rows { rows: others, .. }) = (self, other)
+    pub fn has_same(&self, other: &StatementResult, places: &[usize]) -> bool {
+        let (StatementResult::Rows { columns, rows }, StatementResult::Rows { rows: others, .. }) =
+            (self, other)
         else {
             return false;
         };
@@ -220,10 +227,10 @@ impl Outcome {
     }
 
     /// Types of columns that a client sees otherwise, `from -> to`.
-    pub fn other_types(&self, other: &Outcome) -> Vec<String> {
+    pub fn other_types(&self, other: &StatementResult) -> Vec<String> {
         let (
-            Outcome::Rows { columns, .. },
-            Outcome::Rows {
+            StatementResult::Rows { columns, .. },
+            StatementResult::Rows {
                 columns: others, ..
             },
         ) = (self, other)
@@ -238,8 +245,8 @@ impl Outcome {
     }
 
     /// The same answer with texts that many collations take for equal made equal.
-    pub fn folded(&self) -> Outcome {
-        let Outcome::Rows { columns, rows } = self else {
+    pub fn folded(&self) -> StatementResult {
+        let StatementResult::Rows { columns, rows } = self else {
             return self.clone();
         };
         let fold = |cell: &Option<Vec<u8>>| {
@@ -247,7 +254,7 @@ impl Outcome {
             let text = text.replace('á', "a").replace('é', "e").replace('ß', "ss");
             Some(text.trim_end().as_bytes().to_vec())
         };
-        Outcome::Rows {
+        StatementResult::Rows {
             columns: columns.clone(),
             rows: rows
                 .iter()
@@ -279,13 +286,13 @@ fn sorted(mut rows: Vec<Cells>) -> Vec<Cells> {
     rows
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for StatementResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 12;
         match self {
-            Outcome::Changed(rows) => writeln!(f, "  {rows} rows affected"),
-            Outcome::Failed { code, message } => writeln!(f, "  error {code}: {message}"),
-            Outcome::Rows { columns, rows } => {
+            StatementResult::Changed(rows) => writeln!(f, "  {rows} rows affected"),
+            StatementResult::Failed { code, message } => writeln!(f, "  error {code}: {message}"),
+            StatementResult::Rows { columns, rows } => {
                 let names: Vec<&str> = columns.iter().map(|it| &it.name[..]).collect();
                 writeln!(f, "  {} rows of ({})", rows.len(), names.join(", "))?;
                 for row in rows.iter().take(SHOWN_MAX) {

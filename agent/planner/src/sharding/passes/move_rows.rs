@@ -7,12 +7,14 @@ use vt_sql::{
 };
 use vt_vschema::vindex::Destination;
 
-use super::by_key::{Change, MatchedRow};
 use super::insert_select::check_copy;
 use super::lookup_writes::uncounted;
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
+use super::update_delete::sets_key;
 use crate::sharding::catalog::column::{Column, ColumnKind};
-use crate::sharding::context::{Handled, Statement};
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, MatchedRow};
+use crate::sharding::plan::{Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
 use crate::sharding::table::{RoutedTable, owners};
@@ -20,19 +22,19 @@ use crate::sharding::table::{RoutedTable, owners};
 /// Rows in one INSERT.
 const ROWS_PER_STATEMENT: usize = 1_000;
 
-pub fn change(
+pub fn run(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    used: &RoutedTable<'_>,
-) -> Result<Route, Refusal> {
-    let tree = statement.tree;
-    let name = String::from_utf8_lossy(&used.name);
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let used = match changed {
+        [used] if sets_key(statement, used)? => used,
+        _ => return Ok(Unchanged),
+    };
     let change = Change::of(statement, all, used, &|_| true)?;
     let stored = used.columns(statement).iter().filter(|it| !it.is_generated);
     let stored: Vec<&Column> = stored.collect();
     let columns: Vec<String> = stored.iter().map(|it| it.name.clone()).collect();
-    let primary = used.table.and_then(|it| it.primary());
-    let primary = primary.map(|it| &it.columns[..]).unwrap_or_default();
     let (mut staying, mut moving) = (Vec::new(), Vec::new());
     for row in change.rows(&columns)? {
         let before = change.id(&row)?;
@@ -43,13 +45,35 @@ pub fn change(
             false => moving.push(row),
         }
     }
-    let handled = Handled {
-        places: true,
-        ..Handled::default()
-    };
-    if moving.is_empty() {
-        return Ok(Route::Steps(change.by_key(&staying, handled)?));
+    if !moving.is_empty() {
+        check_table(statement, used)?;
     }
+    check_values(&change, &stored, &moving)?;
+    let table = qualified(used.keyspace.name, &used.name);
+    let mut steps = Vec::new();
+    for rows in moving.chunks(ROWS_PER_STATEMENT) {
+        let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
+        let condition = change.condition(&rows);
+        let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
+        steps.push(Step::new(StepKind::Statement(sql), true));
+    }
+    let insertions = moving
+        .chunks(ROWS_PER_STATEMENT)
+        .map(|rows| uncounted(insertion(&change, &stored, &table, rows)));
+    nested_writes(
+        statement,
+        steps,
+        change.by_key(&staying)?,
+        insertions.collect(),
+    )
+}
+
+/// Refuses to move rows where a DELETE and an INSERT would not act as the UPDATE does.
+fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), Refusal> {
+    let tree = statement.tree;
+    let name = String::from_utf8_lossy(&used.name);
+    let primary = used.table.and_then(|it| it.primary());
+    let primary = primary.map(|it| &it.columns[..]).unwrap_or_default();
     if table::keys(statement, used)?.is_referenced {
         return construct(format!(
             "an UPDATE of {} that would move rows of {name} to other shards, because foreign keys refer to that table; delete the rows and their child rows, and insert them again",
@@ -72,20 +96,7 @@ pub fn change(
             primary.join(", ")
         ));
     }
-    check_values(&change, &stored, &moving)?;
-    let table = qualified(used.keyspace.name, &used.name);
-    let mut steps = Vec::new();
-    for rows in moving.chunks(ROWS_PER_STATEMENT) {
-        let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
-        let condition = change.condition(&rows);
-        let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
-        steps.push(Step::new(StepKind::Statement(sql), true));
-    }
-    steps.extend(change.by_key(&staying, handled)?);
-    for rows in moving.chunks(ROWS_PER_STATEMENT) {
-        steps.push(uncounted(insertion(&change, &stored, &table, rows)));
-    }
-    Ok(Route::Steps(steps))
+    Ok(())
 }
 
 /// Refuses values that an INSERT would not store as they are.

@@ -9,7 +9,7 @@ use vt_sql::{
     syntax::{Literal, Modes, NodeId, NodeKind, Operator, parse},
 };
 
-use crate::outcome::{Difference, Outcome, run};
+use crate::statement_result::{Difference, StatementResult, run};
 
 /// So many orders are tried.
 const ORDERS: usize = 24;
@@ -23,9 +23,9 @@ const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 38
 const BAD_TIME: u16 = 1525;
 
 /// Why nothing can be said, if one answer is such an error: the server may come to it or not, by its plan for the statement.
-pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
+pub fn by_chance(expected: &StatementResult, found: &StatementResult) -> Option<String> {
     // The name of no column: a grouped AVG has overflowed the server's own temporary table.
-    if matches!(expected, Outcome::Failed { code: 1264, message } if message.contains("column '(null)'"))
+    if matches!(expected, StatementResult::Failed { code: 1264, message } if message.contains("column '(null)'"))
     {
         return Some("error 1264 of a temporary table, only on one server".to_owned());
     }
@@ -39,9 +39,9 @@ pub fn by_chance(expected: &Outcome, found: &Outcome) -> Option<String> {
 
 /// The same of an UPDATE or DELETE that fails to store a value in a column which it does not set: the server has tried to look that value
 /// up in an index, as it does or not by the number of rows.
-pub fn by_index(sql: &str, expected: &Outcome, found: &Outcome) -> Option<String> {
-    let is_lookup = |outcome: &Outcome| {
-        let Outcome::Failed {
+pub fn by_index(sql: &str, expected: &StatementResult, found: &StatementResult) -> Option<String> {
+    let is_lookup = |outcome: &StatementResult| {
+        let StatementResult::Failed {
             code: 1264 | 1265 | 1366,
             message,
         } = outcome
@@ -66,7 +66,7 @@ fn bare(table: &str) -> &str {
     table.rsplit('.').next().unwrap_or(table)
 }
 
-pub struct Doubt {
+pub struct ReorderedTables {
     conn: Conn,
     /// With their keyspaces.
     tables: Vec<String>,
@@ -83,11 +83,13 @@ pub enum Judgement {
     Wrong,
 }
 
-impl Doubt {
+impl ReorderedTables {
     /// Makes empty copies of these tables, without keys: so rows lie as they come.
     pub async fn new(mut conn: Conn, tables: Vec<String>) -> Result<Self> {
-        conn.query_drop("DROP DATABASE IF EXISTS doubt; CREATE DATABASE doubt; USE doubt")
-            .await?;
+        conn.query_drop(
+            "DROP DATABASE IF EXISTS reordered; CREATE DATABASE reordered; USE reordered",
+        )
+        .await?;
         conn.query_drop("CREATE DATABASE IF NOT EXISTS derived")
             .await?;
         for table in &tables {
@@ -102,7 +104,7 @@ impl Doubt {
             ))
             .await?;
         }
-        Ok(Doubt { conn, tables })
+        Ok(ReorderedTables { conn, tables })
     }
 
     /// Gives its session the settings of those that are compared.
@@ -114,8 +116,8 @@ impl Doubt {
     pub async fn judge(
         &mut self,
         sql: &[u8],
-        expected: &Outcome,
-        found: &Outcome,
+        expected: &StatementResult,
+        found: &StatementResult,
     ) -> Result<Judgement> {
         // Of several mistakes in a statement, the server tells of the one that it meets first.
         if expected.code().is_some() && found.code().is_some() {
@@ -157,7 +159,7 @@ impl Doubt {
         } {
             self.copy(&text, number).await?;
             let other = run(&mut self.conn, text.as_bytes()).await?;
-            let is_like = |one: &Outcome| match one.difference(&other) {
+            let is_like = |one: &StatementResult| match one.difference(&other) {
                 None => true,
                 Some(Difference::Order) => !is_ordered,
                 _ => false,
@@ -184,12 +186,12 @@ impl Doubt {
     async fn judge_by_other_plans(
         &mut self,
         text: &str,
-        expected: &Outcome,
-        found: &Outcome,
+        expected: &StatementResult,
+        found: &StatementResult,
     ) -> Result<Judgement> {
         self.conn.query_drop("USE derived").await?;
         let other = run(&mut self.conn, text.as_bytes()).await?;
-        self.conn.query_drop("USE doubt").await?;
+        self.conn.query_drop("USE reordered").await?;
         // A condition that is pushed into the parts of a UNION compares by each part's collation, not by the UNION's.
         self.set("SET optimizer_switch = 'derived_condition_pushdown=off'")
             .await?;
@@ -197,7 +199,7 @@ impl Doubt {
         self.set("SET optimizer_switch = 'derived_condition_pushdown=default'")
             .await?;
         let unmerged = self.run_unmerged(text.as_bytes()).await?;
-        let is_ours = |it: &Outcome| it.is_like(found) && !it.is_like(expected);
+        let is_ours = |it: &StatementResult| it.is_like(found) && !it.is_like(expected);
         Ok(match [other, unindexed, unmerged].iter().any(is_ours) {
             true => Judgement::Fault,
             false => Judgement::Wrong,
@@ -205,7 +207,7 @@ impl Doubt {
     }
 
     /// For an answer whose columns have other names than the expected ones.
-    pub async fn judge_names(&mut self, sql: &[u8], found: &Outcome) -> Result<Judgement> {
+    pub async fn judge_names(&mut self, sql: &[u8], found: &StatementResult) -> Result<Judgement> {
         let text = self.for_copies(sql);
         self.copy(&text, 0).await?;
         Ok(
@@ -223,7 +225,7 @@ impl Doubt {
             .fold(whole, |text, it| text.replace(it, bare(it)))
     }
 
-    async fn run_unfiltered(&mut self, sql: &[u8]) -> Result<Outcome> {
+    async fn run_unfiltered(&mut self, sql: &[u8]) -> Result<StatementResult> {
         let mut text = self.for_copies(sql).into_bytes();
         self.copy(&String::from_utf8_lossy(&text), 0).await?;
         while let Ok(tree) = parse(&text, &LexOptions::default(), Modes::default())
@@ -238,7 +240,7 @@ impl Doubt {
     }
 
     /// When MySQL merges a derived table into the query around it, it may lose or confuse the names of its columns.
-    async fn run_unmerged(&mut self, sql: &[u8]) -> Result<Outcome> {
+    async fn run_unmerged(&mut self, sql: &[u8]) -> Result<StatementResult> {
         self.set("SET optimizer_switch = 'derived_merge=off'")
             .await?;
         let outcome = run(&mut self.conn, sql).await?;
@@ -304,7 +306,11 @@ pub fn has_order(sql: &[u8]) -> bool {
 }
 
 /// Whether two answers with the same rows are sorted by the same values. None: those are not among the columns.
-pub fn is_sorted_alike(sql: &[u8], expected: &Outcome, found: &Outcome) -> Option<bool> {
+pub fn is_sorted_alike(
+    sql: &[u8],
+    expected: &StatementResult,
+    found: &StatementResult,
+) -> Option<bool> {
     if !has_order(sql) {
         return Some(true);
     }
@@ -314,8 +320,8 @@ pub fn is_sorted_alike(sql: &[u8], expected: &Outcome, found: &Outcome) -> Optio
 }
 
 /// The columns of an answer by which it is sorted. None: it is sorted by something else, too.
-fn sorted_places(sql: &[u8], outcome: &Outcome) -> Option<Vec<usize>> {
-    let Outcome::Rows { columns, .. } = outcome else {
+fn sorted_places(sql: &[u8], outcome: &StatementResult) -> Option<Vec<usize>> {
+    let StatementResult::Rows { columns, .. } = outcome else {
         return None;
     };
     let tree = parse(sql, &LexOptions::default(), Modes::default()).ok()?;

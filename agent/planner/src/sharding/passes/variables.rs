@@ -8,11 +8,11 @@ use vt_sql::{
     unquote,
 };
 
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::query::Query;
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::route::used;
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
@@ -98,14 +98,11 @@ fn targets(tree: &Tree) -> (Vec<NodeId>, Vec<NodeId>) {
     (running, last)
 }
 
-/// The statement with literals for the variables that keep their values while it runs. None: it has none.
-pub fn with_values(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-) -> Result<Option<Vec<u8>>, Refusal> {
+/// Writes literals for the variables that keep their values while the statement runs.
+pub fn replace<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let tree = statement.tree;
     if all.is_empty() || statement.catalog.variables_set().is_none() {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     let name = |node: NodeId| unquote(&statement.text(node)[1..]).to_ascii_lowercase();
     let (running, last) = targets(tree);
@@ -118,7 +115,7 @@ pub fn with_values(
     };
     let constants: Vec<NodeId> = nodes().filter(is_constant).collect();
     if constants.is_empty() {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     let mut texts: Vec<&[u8]> = constants.iter().map(|it| statement.text(*it)).collect();
     texts.sort_unstable();
@@ -159,20 +156,16 @@ pub fn with_values(
         );
     }
     keep_names(tree, statement.sql, &mut splices);
-    Ok(Some(splices.apply(statement.sql).bytes))
+    rewritten(splices.apply(statement.sql).bytes)
 }
 
-/// The plan of a query that assigns variables. None: it assigns none.
-pub fn assignment(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
+/// Plans a query that assigns variables.
+pub fn assignment<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let Some(set) = statement.catalog.variables_set() else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     if targets(statement.tree) == (Vec::new(), Vec::new()) {
-        return Ok(None);
-    }
-    let all = used(statement)?;
-    if all.is_empty() {
-        return Ok(Some(Route::Anywhere));
+        return Ok(Unchanged);
     }
     let own = statement.catalog.keyspace(None);
     let keyspaces = all.iter().map(|it| it.keyspace).chain(own);
@@ -183,7 +176,7 @@ pub fn assignment(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
         );
     };
     let schema = shard.schema.clone();
-    Ok(Some(Route::One(
-        Target { set, schema }.part(statement, &all, None)?,
-    )))
+    planned(Route::One(
+        Target { set, schema }.part(statement, all, None)?,
+    ))
 }

@@ -3,23 +3,28 @@
 
 use vt_sql::{splice::Splices, syntax::NodeKind};
 
-use super::listing::Listing;
-use super::page_bounds::{self, Bounds};
-use super::scan::shards_by_set;
-use super::{concatenate, merge_sort};
+use super::pass::{PassOutcome::Unchanged, PassResult, planned};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::merged::{FoundRows, Merged, Page};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::listing::Listing;
+use crate::sharding::select::page_bounds::{self, Bounds};
+use crate::sharding::select::scan::shards_by_set;
+use crate::sharding::select::{concatenate, lists, merge_sort};
 use crate::sharding::sql::clauses::add_condition;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    match route(statement, all)? {
+        Some(route) => planned(lists::with_hints(statement, all, route)),
+        None => Ok(Unchanged),
+    }
+}
+
 /// None: one server has to compute the result.
-pub fn route<'a>(
-    statement: &Statement<'a>,
-    all: &[RoutedTable<'a>],
-) -> Result<Option<Route>, Refusal> {
+fn route<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Result<Option<Route>, Refusal> {
     let appended = |anchor: &RoutedTable<'_>| match shards_by_set(anchor).len() {
         0 | 1 => Ok(None),
         _ => concatenate::parts(statement, all, anchor).map(|it| Some(Route::Appended(it))),

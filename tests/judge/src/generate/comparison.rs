@@ -10,12 +10,12 @@ use super::dice::Dice;
 use super::expression::Writer;
 use super::tables::{self, Table};
 use super::{prepared, reason};
-use crate::doubt::{Doubt, Judgement, by_chance, by_index, has_order};
+use crate::nondeterminism::{Judgement, ReorderedTables, by_chance, by_index, has_order};
 use crate::one_server::OneServer;
-use crate::outcome::{Difference, Outcome, run_with};
 use crate::report::Report;
 use crate::server::Server;
 use crate::shrink::smaller;
+use crate::statement_result::{Difference, StatementResult, run_with};
 use crate::world::World;
 
 const KEYSPACE: &str = "judge";
@@ -48,7 +48,7 @@ enum Side {
 }
 
 impl Side {
-    async fn run(&mut self, sql: &str, values: &[Value]) -> Result<Outcome> {
+    async fn run(&mut self, sql: &str, values: &[Value]) -> Result<StatementResult> {
         match self {
             Side::OneServer(it) => it.run(sql.as_bytes()).await,
             Side::Router(it) => run_with(it, sql.as_bytes(), values).await,
@@ -70,11 +70,11 @@ impl Side {
     }
 }
 
-pub struct Court {
+pub struct SeedComparison {
     /// On the schema with all rows.
     whole: Conn,
     side: Side,
-    doubt: Doubt,
+    reordered: ReorderedTables,
     origin: String,
     /// What both sessions have set.
     session: &'static str,
@@ -82,7 +82,7 @@ pub struct Court {
     is_harmless: bool,
 }
 
-impl Court {
+impl SeedComparison {
     pub async fn open(
         server: &Server,
         tables: &[Table],
@@ -118,15 +118,15 @@ impl Court {
                 Side::Router(conn)
             }
         };
-        let doubt = Doubt::new(
+        let reordered = ReorderedTables::new(
             server.connect("").await?,
             tables.iter().map(Table::path).collect(),
         )
         .await?;
-        Ok(Court {
+        Ok(SeedComparison {
             whole,
             side,
-            doubt,
+            reordered,
             origin: String::new(),
             session: SESSIONS[0],
             is_harmless: false,
@@ -164,7 +164,7 @@ impl Court {
         if writer.dice.chance(3) {
             let setting = writer.dice.word(&SESSIONS);
             self.control(setting).await?;
-            self.doubt.set(setting).await?;
+            self.reordered.set(setting).await?;
             self.session = setting;
             if let Side::OneServer(sharded) = &mut self.side {
                 sharded.world.has_own_precision = !setting.ends_with("increment = DEFAULT");
@@ -243,11 +243,15 @@ impl Court {
         Ok(self.side.conn().query_drop(sql).await?)
     }
 
-    async fn both(&mut self, sql: &str) -> Result<(Outcome, Outcome)> {
+    async fn both(&mut self, sql: &str) -> Result<(StatementResult, StatementResult)> {
         self.both_with(sql, &[]).await
     }
 
-    async fn both_with(&mut self, sql: &str, values: &[Value]) -> Result<(Outcome, Outcome)> {
+    async fn both_with(
+        &mut self,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<(StatementResult, StatementResult)> {
         self.is_harmless = false;
         let expected = run_with(&mut self.whole, sql.as_bytes(), values).await?;
         self.is_harmless = true;
@@ -260,7 +264,7 @@ impl Court {
         sql: &str,
         values: &[Value],
         report: &mut Report,
-    ) -> Result<Option<(Outcome, Outcome)>> {
+    ) -> Result<Option<(StatementResult, StatementResult)>> {
         let (expected, found) = self.both_with(sql, values).await?;
         if let Some(message) = refusal(sql, &expected, &found) {
             report.add_refused(&reason(message), sql);
@@ -333,13 +337,22 @@ impl Court {
         Ok(())
     }
 
-    async fn judge(&mut self, sql: &str, expected: &Outcome, found: &Outcome) -> Result<Judgement> {
+    async fn judge(
+        &mut self,
+        sql: &str,
+        expected: &StatementResult,
+        found: &StatementResult,
+    ) -> Result<Judgement> {
         match expected.difference(found) {
             None => Ok(Judgement::Right),
             Some(Difference::Order) if !has_order(sql.as_bytes()) => Ok(Judgement::Right),
-            Some(Difference::Columns) => self.doubt.judge_names(sql.as_bytes(), found).await,
+            Some(Difference::Columns) => self.reordered.judge_names(sql.as_bytes(), found).await,
             _ => Ok(
-                match self.doubt.judge(sql.as_bytes(), expected, found).await? {
+                match self
+                    .reordered
+                    .judge(sql.as_bytes(), expected, found)
+                    .await?
+                {
                     Judgement::Wrong if self.agree_untransformed(sql).await? => Judgement::Fault,
                     other => other,
                 },
@@ -408,7 +421,7 @@ impl Court {
         let is_skipped = is_same
             && sql.starts_with("INSERT IGNORE")
             && expected.code() == Some(1416)
-            && matches!(found, Outcome::Changed(0));
+            && matches!(found, StatementResult::Changed(0));
         match both_fail
             .then(|| "a change fails with another error".to_owned())
             .or(is_skipped
@@ -428,19 +441,23 @@ impl Court {
 }
 
 /// The message of a refusal: 1235, or a sharding key that IGNORE would let one server change.
-fn refusal<'a>(sql: &str, expected: &Outcome, found: &'a Outcome) -> Option<&'a str> {
+fn refusal<'a>(
+    sql: &str,
+    expected: &StatementResult,
+    found: &'a StatementResult,
+) -> Option<&'a str> {
     match found {
         _ if expected.code() == found.code() => None,
-        Outcome::Failed {
+        StatementResult::Failed {
             code: 1235,
             message,
         } => Some(message),
-        Outcome::Failed {
+        StatementResult::Failed {
             code: 1048 | 1406,
             message,
         } if message.contains("shard") => Some(message),
         // The manual names this: a row that reaches its shard alone is treated as a one-row INSERT, which takes no NULL in any sql_mode.
-        Outcome::Failed {
+        StatementResult::Failed {
             code: 1048,
             message,
         } if expected.code().is_none() && sql.contains("), (") => Some(message),

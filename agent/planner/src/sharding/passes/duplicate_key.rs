@@ -16,19 +16,19 @@ use vt_sql::{
 };
 use vt_vschema::{CompiledTable, vindex::Destination};
 
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
-use super::skipped_row::{self, Duplicate};
-use super::{computed_values, explicit_ids};
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::NewIds;
-use crate::sharding::context::Handled;
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
+use crate::sharding::dml::skipped_row::{self, Duplicate};
+use crate::sharding::dml::{computed_values, explicit_ids, keyspace_ids};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
+use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
 use crate::sharding::table::{identity, owners};
 
@@ -81,59 +81,86 @@ pub fn may_be_elsewhere(
     Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
 }
 
-pub fn route(
+/// Decides whether the planner has to look for conflicts. If so, it leaves one row whose unique keys are literals.
+pub fn unique_keys(
     insert: &Insert<'_, '_>,
     vschema: &CompiledTable,
-    given: &InsertRows<'_>,
-) -> Result<Route, Refusal> {
-    let statement = insert.statement;
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    insert.primary()?;
+    insert.check_duplicates(vschema)?;
+    if !may_be_elsewhere(insert, vschema, Some(given))? {
+        return Ok(Unchanged);
+    }
     if given.rows.len() > 1 {
         let rows = given.rows.iter().map(|row| {
             let text = alone(insert, row.node);
             Step::new(StepKind::Statement(text), true)
         });
-        return Ok(Route::Steps(rows.collect()));
+        return planned(Route::Steps(rows.collect()));
     }
+    given.duplicates = Duplicates::Unknown;
     let keys = keys(insert, vschema)?;
-    let computed = given.names.iter().zip(&given.rows[0].values);
-    let computed = computed.filter(|(name, value)| {
+    let computed = given.computed(insert.statement, |name| {
         let mut columns = keys.iter().flatten();
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-            && !is_literal(statement, **value)
-            && statement.tree.kind(**value) != NodeKind::Default
     });
-    let computed: Vec<NodeId> = computed.map(|(_, value)| *value).collect();
-    if !computed.is_empty() {
-        return computed_values::again(insert, given, &computed);
+    rewritten(computed_values::with_literals(insert, given, &computed)?)
+}
+
+/// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
+/// connection, where no server sees the deadlock.
+pub fn lock_lookups(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    if given.duplicates != Duplicates::Unknown {
+        return Ok(Unchanged);
     }
-    lock_lookups(insert, vschema, given)?;
+    for (vindex, lookup) in vschema.owned_lookups() {
+        let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
+            .filter(|_| lookup.is_unique);
+        if let (Some(consistent), Some(primary)) = (consistent, vschema.primary())
+            && let Some(values) = values(insert, given, &vindex.columns)?
+            && let Ok([id]) = keyspace_ids::of_rows(insert, vschema, primary, given).as_deref()
+        {
+            consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
+        }
+    }
+    Ok(Unchanged)
+}
+
+/// Finds the rows that conflict with the new one. Leaves the statement unchanged if it can go to the new row's shard.
+pub fn conflicts(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    if given.duplicates != Duplicates::Unknown {
+        return Ok(Unchanged);
+    }
+    let statement = insert.statement;
     let is_optimistic =
         statement.catalog.repeats_upserts() && vschema.owned_lookups().next().is_some();
-    let conflicts = Conflicts::of(insert, given, &keys, is_optimistic)?;
-    let handled = Handled {
-        conflicts: true,
-        ..Handled::default()
+    let conflicts = Conflicts::of(insert, given, &keys(insert, vschema)?, is_optimistic)?;
+    let Some(first) = &conflicts.first else {
+        given.duplicates = if is_optimistic {
+            Duplicates::NoneSoFar
+        } else {
+            Duplicates::LeftToShard
+        };
+        return Ok(Unchanged);
     };
     match kind(insert) {
-        _ if conflicts.rows.is_empty() && is_optimistic => {
-            let mut steps = statement.again(statement.sql, handled)?.into_steps()?;
-            for step in &mut steps {
-                step.inserts_one = step.counts;
-            }
-            Ok(Route::Steps(steps))
-        }
-        _ if conflicts.rows.is_empty() => statement.again(statement.sql, handled),
-        Kind::Fails | Kind::Yields => {
-            let first = conflicts.first.as_ref().ok_or(Refusal::Confused)?;
-            skipped_row::steps(insert, first).map(Route::Steps)
-        }
+        Kind::Fails | Kind::Yields => planned(Route::Steps(skipped_row::steps(insert, first)?)),
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
             let condition = conflicts.condition(insert);
             let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
             let steps = [sql, statement.sql.to_vec()];
             let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
-            Ok(Route::Steps(steps.into()))
+            planned(Route::Steps(steps.into()))
         }
         Kind::Updates(changes) => update_conflict(insert, vschema, given, &conflicts, changes),
     }
@@ -143,26 +170,18 @@ pub fn route(
 fn update_conflict(
     insert: &Insert<'_, '_>,
     vschema: &CompiledTable,
-    given: &InsertRows<'_>,
+    given: &mut InsertRows<'_>,
     conflicts: &Conflicts<'_>,
     changes: NodeId,
-) -> Result<Route, Refusal> {
-    let statement = insert.statement;
-    let ids = match vschema.primary() {
-        Some(primary) => insert.ids(vschema, primary, given)?,
-        None => Vec::new(),
-    };
+) -> PassResult {
+    let ids = keyspace_ids::of_rows(insert, vschema, insert.primary()?, given)?;
     let place = |id| owners(insert.table, Destination::One(id));
     let new = ids.into_iter().next().map(place);
     let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
     if is_here && conflicts.is_by_own_key && !sets_lookups(insert, vschema, changes) {
         // The server does the rest, and nothing new is to be led to.
-        let handled = Handled {
-            lookups: true,
-            conflicts: true,
-            ..Handled::default()
-        };
-        return statement.again(statement.sql, handled);
+        given.duplicates = Duplicates::UpdatedInShard;
+        return Ok(Unchanged);
     }
     if conflicts.rows.len() > 1 {
         return construct(format!(
@@ -174,27 +193,7 @@ fn update_conflict(
     let mut step = Step::new(StepKind::Statement(text), true);
     step.twice = true;
     let trial = trial(insert, conflicts, changes)?;
-    Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
-}
-
-/// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
-/// connection, where no server sees the deadlock.
-fn lock_lookups(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &InsertRows<'_>,
-) -> Result<(), Refusal> {
-    for (vindex, lookup) in vschema.owned_lookups() {
-        let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
-            .filter(|_| lookup.is_unique);
-        if let (Some(consistent), Some(primary)) = (consistent, vschema.primary())
-            && let Some(values) = values(insert, given, &vindex.columns)?
-            && let Ok([id]) = insert.ids(vschema, primary, given).as_deref()
-        {
-            consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
-        }
-    }
-    Ok(())
+    planned(Route::Steps(trial.into_iter().chain([step]).collect()))
 }
 
 /// The statement with one of its rows.

@@ -17,14 +17,14 @@ use vt_sql::{
     value::is_null,
 };
 
-use super::union_branches::rows_needed;
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
-use crate::sharding::context::{Handled, Statement};
+use crate::sharding::context::Statement;
 use crate::sharding::limits::ROWS_ASKED_MAX;
+use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::Refusal;
-use crate::sharding::route::used;
+use crate::sharding::select::union_branches::rows_needed;
 use crate::sharding::sql::clauses::{
     add_condition, aggregates_rows, resolved, without_version_marks,
 };
@@ -39,24 +39,16 @@ const ROUNDS_MAX: usize = 256;
 /// The primary key and the sharding key of a row, as literals.
 type Key<'a> = &'a [Vec<u8>];
 
-/// None: it is another query, or each shard has to lock its own first rows.
-pub fn route(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
-    let Some(shape) = Shape::of(statement) else {
-        return Ok(None);
+/// The queries for candidates are cut out of the statement, and a cut must not divide a version comment.
+pub fn version_comments<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    rewritten(queue_of(statement, all)?.and_then(|_| without_version_marks(statement)))
+}
+
+/// Leaves the statement unchanged if each shard has to lock its own first rows.
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    let Some((table, shape)) = queue_of(statement, all)? else {
+        return Ok(Unchanged);
     };
-    let all = used(statement)?;
-    let [table] = &all[..] else {
-        return Ok(None);
-    };
-    if table.shards.len() < 2
-        || table.is_copied
-        || table::keys(statement, table)?.primary().is_none()
-    {
-        return Ok(None);
-    }
-    if let Some(text) = without_version_marks(statement) {
-        return statement.again(&text, Handled::default()).map(Some);
-    }
     let queue = Queue {
         statement,
         table,
@@ -64,17 +56,24 @@ pub fn route(statement: &Statement<'_>) -> Result<Option<Route>, Refusal> {
         identity: identity::columns(statement, table)?,
     };
     if !queue.has_plain_keys() {
-        return Ok(None);
+        return Ok(Unchanged);
     }
-    let Some(locked) = queue.claim()? else {
+    let locked = queue.claim()?;
+    rewritten(locked.map(|it| queue.restricted_to(&it).apply(statement.sql).bytes))
+}
+
+/// None: the statement does not read a queue that is spread over shards.
+fn queue_of<'s, 'a>(
+    statement: &Statement<'a>,
+    all: &'s [RoutedTable<'a>],
+) -> Result<Option<(&'s RoutedTable<'a>, Shape<'a>)>, Refusal> {
+    let ([table], Some(shape)) = (all, Shape::of(statement)) else {
         return Ok(None);
     };
-    let handled = Handled {
-        rows: true,
-        ..Handled::default()
-    };
-    let text = queue.restricted_to(&locked).apply(statement.sql).bytes;
-    statement.again(&text, handled).map(Some)
+    let is_queue = table.shards.len() > 1
+        && !table.is_copied
+        && table::keys(statement, table)?.primary().is_some();
+    Ok(is_queue.then_some((table, shape)))
 }
 
 /// The parts of a query that takes the first unlocked rows of one table.
@@ -116,7 +115,6 @@ impl<'a> Shape<'a> {
             .ends_with(b"LOCKED")
             && (1..=KEYS_MAX).contains(&count)
             && statement.catalog.may_claim_rows()
-            && !statement.handled.rows
             && tree.descendants(tree.root()).all(is_plain)
             && !aggregates_rows(statement, block)
             && can_run_in_parts(tree, statement.sql);

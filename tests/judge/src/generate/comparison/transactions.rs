@@ -4,7 +4,7 @@
 use anyhow::Result;
 use mysql_async::{Conn, OptsBuilder};
 
-use super::{Court, KEYSPACE, Side};
+use super::{KEYSPACE, SeedComparison, Side};
 use crate::generate::dice::Dice;
 use crate::report::Report;
 
@@ -40,7 +40,7 @@ fn statement(dice: &mut Dice, index: usize) -> String {
     }
 }
 
-impl Court {
+impl SeedComparison {
     /// At a router it gets a new session: an old one has met the variables of all hints, and so handles them differently.
     pub async fn transaction(&mut self, dice: &mut Dice, report: &mut Report) -> Result<()> {
         let Side::Router(old) = &self.side else {

@@ -8,42 +8,44 @@ use vt_sql::{
     value::Form,
 };
 
-use super::columns::ColumnResolver;
-use super::listing::{combines_rows, has_version_comment, number, only_reads, outermost_block};
-use crate::sharding::context::{Handled, Statement};
+use super::pass::{PassOutcome::Unchanged, PassResult, nested};
+use crate::sharding::context::Statement;
 use crate::sharding::plan::Route;
 use crate::sharding::plan::merged::{FoundRows, Merged};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::listing::{
+    combines_rows, has_version_comment, number, only_reads, outermost_block,
+};
 use crate::sharding::table::RoutedTable;
 
 const OPTION: &str = "SQL_CALC_FOUND_ROWS";
 /// MySQL takes these only in an outermost SELECT.
 const OUTERMOST_OPTIONS: [&str; 4] = [OPTION, "HIGH_PRIORITY", "SQL_BUFFER_RESULT", "SQL_NO_CACHE"];
 
-/// None: the query does not have the option, or one server has to count while it answers.
-pub fn route<'a>(
-    statement: &Statement<'a>,
-    all: &[RoutedTable<'a>],
-) -> Result<Option<Route>, Refusal> {
+/// Leaves the query unchanged if one server has to count while it answers.
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let Some((page, count)) = queries(statement, all) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     statement.questions.snapshot()?;
     let query = Query::new(count, vec![Item::Stored("count".to_owned(), Form::Number)]);
     let rows = statement.questions.rows(query)?;
     let counts = rows.iter().map(|row| number(row.first()?));
     let count = counts.sum::<Option<u64>>().ok_or(Refusal::Confused)?;
-    let merged = match statement.again(&page, Handled::default())? {
-        Route::One(part) => Merged::in_turn(vec![part]),
-        Route::Appended(parts) => Merged::in_turn(parts),
-        Route::Merged(merged) => merged,
-        _ => return Err(Refusal::Confused),
-    };
-    Ok(Some(Route::Merged(Merged {
-        found_rows: FoundRows::Counted(count),
-        ..merged
-    })))
+    nested(statement, [page], move |mut routes| {
+        let merged = match routes.pop() {
+            Some(Route::One(part)) => Merged::in_turn(vec![part]),
+            Some(Route::Appended(parts)) => Merged::in_turn(parts),
+            Some(Route::Merged(merged)) => merged,
+            _ => return Err(Refusal::Confused),
+        };
+        Ok(Route::Merged(Merged {
+            found_rows: FoundRows::Counted(count),
+            ..merged
+        }))
+    })
 }
 
 /// The page and the count, as a client would write them.

@@ -10,27 +10,24 @@ use vt_sql::{
     value::Form,
 };
 
-use super::columns::ColumnResolver;
-use super::reduce::{is_spread, may_reduce};
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::reduce::{is_spread, may_reduce};
 use crate::sharding::select::scan::shards_by_set;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::RoutedTable;
 
-/// The statement with such literals. None: it has nothing to replace.
-pub fn with_literals(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-) -> Result<Option<Vec<u8>>, Refusal> {
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     if !is_spread(all) || matches!(all, [only] if shards_by_set(only).len() == 1) {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     if !clocks(statement).is_empty() {
-        return with_clock(statement);
+        return rewritten(with_clock(statement)?);
     }
     let blocks = statement.names.blocks.iter();
     let found = blocks
@@ -38,13 +35,13 @@ pub fn with_literals(
         .filter(|it| it.place == Place::Where)
         .find_map(|it| extreme(statement, all, it.node));
     let Some(found) = found.filter(|_| may_reduce(statement, all)) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     statement.questions.snapshot()?;
-    with_values(statement, &[found])
+    rewritten(with_values(statement, &[found])?)
 }
 
-/// The same for the current time alone.
+/// The statement with literals for the current time. None: it has nothing to replace.
 pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     match &clocks(statement)[..] {
         [] => Ok(None),

@@ -7,52 +7,32 @@ use vt_sql::syntax::{
     names::{Owner, can_run_in_parts},
 };
 
-use super::by_key::{Change, assigned};
-use super::locks::{Locks, may_lock_every_block};
-use crate::sharding::context::{Handled, Statement};
-use crate::sharding::plan::{Answer, Route};
-use crate::sharding::refusal::Refusal;
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, assigned};
+use crate::sharding::dml::in_place::InPlace;
+use crate::sharding::dml::locks::{Locks, may_lock_every_block};
+use crate::sharding::plan::Answer;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
 use crate::sharding::table::{RoutedTable, keys};
 
-/// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
-pub fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
-    all.iter().any(|table| {
-        let is_here = |shard: &usize| table.keyspace.shards[*shard].set == set;
-        match &table.shards[..] {
-            [] => false,
-            shards => shards.len() > 1 && !table.is_copied || !shards.iter().any(is_here),
-        }
-    })
-}
-
-/// None: the statement needs another plan, which has none of this one's limits.
-pub fn route(
+/// Leaves the statement unchanged if it needs another plan, which has none of this one's limits.
+pub fn run(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
     changed: &[&RoutedTable<'_>],
-) -> Result<Option<Route>, Refusal> {
-    let [table] = changed else {
-        return Ok(None);
+) -> PassResult {
+    let ([table], tree) = (changed, statement.tree) else {
+        return Ok(Unchanged);
     };
-    if statement.handled.rows
+    // A join or a LIMIT that shards cannot run independently is left to `by_key`.
+    let gains = has_subquery(tree, tree.root()) || InPlace::of(statement, all, changed).is_some();
+    if !gains
         || statement.catalog.has_safe_updates()
         || !means_the_same_as_select(statement, all, table)
     {
-        return Ok(None);
+        return Ok(Unchanged);
     }
-    match by_key(statement, all, table) {
-        Err(refusal @ (Refusal::Unanswered | Refusal::Confused)) => Err(refusal),
-        Err(_) => Ok(None),
-        found => found,
-    }
-}
-
-fn by_key(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    table: &RoutedTable<'_>,
-) -> Result<Option<Route>, Refusal> {
     let assigned = assigned(statement, table);
     let gets_subquery = |column: &str| {
         assigned.iter().any(|(name, value)| {
@@ -62,19 +42,18 @@ fn by_key(
     let mut change = Change::of(statement, all, table, &gets_subquery)?;
     change.check_order()?;
     // A DELETE by key has no ORDER BY, which foreign keys within the table may need.
-    let tree = statement.tree;
     let has_order = tree
         .child(tree.root(), |it| it == NodeKind::OrderBy)
         .is_some();
     if change.is_delete() && has_order && keys(statement, table)?.is_referenced {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     change.locks = Locks::like_the_write(statement, all, table);
     let Answer::Rows(rows) = statement.questions.attempt(change.rows_query(&[])?)? else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
-    let steps = change.by_key(&change.matched(rows, 0)?, Handled::default())?;
-    Ok(Some(Route::Steps(steps)))
+    let rows = change.matched(rows, 0)?;
+    nested_writes(statement, Vec::new(), change.by_key(&rows)?, Vec::new())
 }
 
 /// Whether a SELECT computes what the statement would, and hides no error that a server has for it.

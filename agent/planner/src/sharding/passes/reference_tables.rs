@@ -9,35 +9,44 @@ use vt_sql::{
 };
 use vt_vschema::{CompiledTable, TableKind, TableName};
 
-use super::by_key::{Change, is_joined};
-use super::column_values::ColumnValues;
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
-use super::{computed_values, insert_select};
-use crate::sharding::context::{Handled, Statement};
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned, rewritten};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, is_joined};
+use crate::sharding::dml::column_values::ColumnValues;
+use crate::sharding::dml::computed_values;
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::sql::literal::is_literal;
 use crate::sharding::sql::rename::{Rename, renamed};
 use crate::sharding::table::{RoutedTable, stored};
 
-pub fn insert(
+pub fn insert_at_source(insert: &Insert<'_, '_>) -> PassResult {
+    at_source(insert.statement, insert.table)
+}
+
+pub fn defaults(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: Option<&InsertRows<'_>>,
-) -> Result<Route, Refusal> {
-    let statement = insert.statement;
-    if let Some(source) = source(vschema, insert.table) {
-        return Ok(at_source(statement, insert.table, source));
+    _: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    if !insert.table.is_copied {
+        return Ok(Unchanged);
     }
-    let Some(given) = given else {
-        return insert_select::as_values(insert);
-    };
-    let tree = statement.tree;
-    if let Some(text) = with_varying_default(insert, given) {
-        return statement.again(&text, Handled::default());
+    rewritten(with_varying_default(insert, given))
+}
+
+/// Replaces all expressions in the rows by their values.
+pub fn values(
+    insert: &Insert<'_, '_>,
+    _: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    if !insert.table.is_copied {
+        return Ok(Unchanged);
     }
+    let (statement, tree) = (insert.statement, insert.statement.tree);
     let changes = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate);
     let stored = |it: NodeId| stored_function(tree, statement.sql, it).map(String::from_utf8_lossy);
     if let Some(name) = changes.and_then(|it| {
@@ -50,13 +59,19 @@ pub fn insert(
             insert.name()
         ));
     }
-    let values = given.rows.iter().flat_map(|it| &it.values).copied();
-    let is_computed =
-        |it: &NodeId| !is_literal(statement, *it) && tree.kind(*it) != NodeKind::Default;
-    let values: Vec<NodeId> = values.filter(is_computed).collect();
-    if !statement.handled.values && !values.is_empty() {
-        return computed_values::again(insert, given, &values);
+    let computed = given.computed(statement, |_| true);
+    rewritten(computed_values::with_literals(insert, given, &computed)?)
+}
+
+pub fn insert_in_copies(
+    insert: &Insert<'_, '_>,
+    _: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    if !insert.table.is_copied {
+        return Ok(Unchanged);
     }
+    let statement = insert.statement;
     let columns = insert.table.columns(statement).iter();
     for column in columns.filter(|it| it.is_numbered) {
         let is_given = |row| {
@@ -93,21 +108,32 @@ fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Opti
     })
 }
 
-pub fn change(
+pub fn change_at_source(
     statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
+    _: &[RoutedTable<'_>],
     changed: &[&RoutedTable<'_>],
-    copied: &RoutedTable<'_>,
-) -> Result<Route, Refusal> {
+) -> PassResult {
+    let Some(copied) = changed.iter().find(|it| it.is_copied) else {
+        return Ok(Unchanged);
+    };
     if changed.len() > 1 {
         return construct(format!(
             "one UPDATE or DELETE of both the reference table {} and another table; use one statement for each table",
             String::from_utf8_lossy(&copied.name)
         ));
     }
-    if let Some(source) = copied.table.and_then(|it| source(it, copied)) {
-        return Ok(at_source(statement, copied, source));
-    }
+    at_source(statement, copied)
+}
+
+/// If the copies might compute different rows or values, finds them once and changes them by key.
+pub fn by_key(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let Some(copied) = changed.iter().find(|it| it.is_copied) else {
+        return Ok(Unchanged);
+    };
     let tree = statement.tree;
     let is_open = |it: NodeId| {
         matches!(
@@ -120,17 +146,21 @@ pub fn change(
                 | NodeKind::Limit { .. }
         )
     };
-    let is_joined = is_joined(statement, copied);
-    if statement.handled.values || !is_joined && !tree.descendants(tree.root()).any(is_open) {
-        return each(statement, all, copied);
+    if !is_joined(statement, copied) && !tree.descendants(tree.root()).any(is_open) {
+        return Ok(Unchanged);
     }
     let change = Change::of(statement, all, copied, &|_| true)?;
-    let handled = Handled {
-        values: true,
-        ..Handled::default()
-    };
-    let steps = change.by_key(&change.rows(&[])?, handled)?;
-    Ok(Route::Steps(steps))
+    let rows = change.rows(&[])?;
+    nested_writes(statement, Vec::new(), change.by_key(&rows)?, Vec::new())
+}
+
+pub fn change_in_copies(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let copied = changed.iter().find(|it| it.is_copied);
+    copied.map_or(Ok(Unchanged), |it| each(statement, all, it))
 }
 
 /// The same for each copy; the first one counts.
@@ -138,14 +168,14 @@ fn each(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
     copied: &RoutedTable<'_>,
-) -> Result<Route, Refusal> {
+) -> PassResult {
     let shards = 0..copied.keyspace.shards.len();
     let steps = shards.map(|shard| {
         let target = Target::at(&copied.keyspace, shard);
         let part = target.part(statement, all, Some(shard))?;
         Ok(Step::new(StepKind::Part(part), shard == 0))
     });
-    Ok(Route::Steps(steps.collect::<Result<_, Refusal>>()?))
+    planned(Route::Steps(steps.collect::<Result<_, Refusal>>()?))
 }
 
 /// Where the copies come from, if that is another table.
@@ -170,18 +200,24 @@ fn rename(copied: &RoutedTable<'_>, source: &TableName) -> Rename {
 }
 
 /// The client's statement with the source in place of the copies.
-fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>, source: &TableName) -> Route {
+fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult {
+    let Some(source) = copied.table.and_then(|it| source(it, copied)) else {
+        return Ok(Unchanged);
+    };
     let text = renamed(
         statement.sql,
         statement.tree,
         statement.names,
         &[rename(copied, source)],
     );
-    Route::Steps(vec![Step::new(StepKind::Statement(text), true)])
+    planned(Route::Steps(vec![Step::new(
+        StepKind::Statement(text),
+        true,
+    )]))
 }
 
-/// The text with sources in the place of the copies that it reads. None: it reads none.
-pub fn with_sources(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+/// Puts sources in the place of the copies that the statement reads.
+pub fn sources(statement: &Statement<'_>) -> PassResult {
     let mut renames = Vec::new();
     for used in stored(statement).unwrap_or_default() {
         let Some(found) = used.table.and_then(|it| source(it, &used)) else {
@@ -200,6 +236,8 @@ pub fn with_sources(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusa
             ));
         }
     }
-    Ok((!renames.is_empty())
-        .then(|| renamed(statement.sql, statement.tree, statement.names, &renames)))
+    rewritten(
+        (!renames.is_empty())
+            .then(|| renamed(statement.sql, statement.tree, statement.names, &renames)),
+    )
 }

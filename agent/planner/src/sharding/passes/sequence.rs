@@ -3,21 +3,19 @@
 
 use vt_sql::{
     string_value,
-    syntax::{
-        Function, Literal, NodeId, NodeKind,
-        names::{Owner, Source},
-    },
+    syntax::{Function, Literal, NodeId, NodeKind, names::Source},
 };
-use vt_vschema::TableKind;
+use vt_vschema::{CompiledTable, TableKind};
 
-use super::by_key::assigned;
-use super::column_values::ColumnValues;
-use super::computed_values;
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::{IdSpacing, Sequence, SequenceKind};
 use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::assigned;
+use crate::sharding::dml::column_values::{ColumnValues, keeps_value};
+use crate::sharding::dml::computed_values;
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::plan::{NewIds, Part, Question, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, is_literal};
@@ -34,14 +32,15 @@ enum Id {
     Unknown,
 }
 
-/// The text of an INSERT whose ids are one step closer to literals. None: all rows have theirs.
-pub fn numbered(
+/// Rewrites an INSERT whose ids are missing or computed, until all rows have literals.
+pub fn fill_ids(
     insert: &Insert<'_, '_>,
-    given: &InsertRows<'_>,
-) -> Result<Option<Vec<u8>>, Refusal> {
+    _: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
     let statement = insert.statement;
     let Some((sequence, column)) = insert.table.sequence(statement) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     let questions = statement.questions;
     questions.has_sequence.set(true);
@@ -60,7 +59,7 @@ pub fn numbered(
         .filter(|(_, id)| **id == Id::Computed);
     let computed: Vec<NodeId> = computed.filter_map(|(value, _)| value).collect();
     if !computed.is_empty() {
-        return computed_values::with_literals(insert, given, &computed).map(Some);
+        return rewritten(computed_values::with_literals(insert, given, &computed)?);
     }
     let largest = ids.iter().filter_map(|it| match it {
         Id::Given(id) => u64::try_from(*id).ok().filter(|it| *it > 0),
@@ -79,7 +78,7 @@ pub fn numbered(
     }
     let count = ids.iter().filter(|it| **it == Id::Missing).count() as u64;
     if count == 0 {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     let spacing = match sequence.kind {
         SequenceKind::Automatic => statement.catalog.id_spacing(),
@@ -106,7 +105,7 @@ pub fn numbered(
                 .is_some(),
     }));
     let number = |row: usize| (ids[row] == Id::Missing).then(|| Some(next.next()?.to_string()))?;
-    Ok(Some(values.filled(statement, number)))
+    rewritten(values.filled(statement, number))
 }
 
 fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id {
@@ -170,36 +169,24 @@ fn updates_id(insert: &Insert<'_, '_>, column: &str) -> bool {
         })
 }
 
-/// Whether the expression is the column itself, or `LAST_INSERT_ID(column)`, by which an upsert reports the id of the row that it met.
-pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> bool {
-    let tree = statement.tree;
-    let value = match tree.children(value).collect::<Vec<_>>()[..] {
-        [name, argument]
-            if matches!(tree.kind(value), NodeKind::Call { .. })
-                && statement.text(name).eq_ignore_ascii_case(b"LAST_INSERT_ID") =>
-        {
-            argument
-        }
-        _ => value,
-    };
-    let owner = statement.names.column(tree.bare(value)).map(|it| it.owner);
-    matches!(owner, Some(Owner::Table(table)) if statement.names.table(table).changes)
-        && statement
-            .column_name(value)
-            .is_some_and(|it| it.eq_ignore_ascii_case(column))
-}
-
 /// For an UPDATE: has the sequence follow the ids that it sets.
-pub fn follow_update(statement: &Statement<'_>, table: &RoutedTable<'_>) {
-    let Some((_, column)) = table.sequence(statement) else {
-        return;
-    };
-    let is_new = |(name, value): &(Vec<u8>, NodeId)| {
-        name.eq_ignore_ascii_case(column.as_bytes()) && !keeps_value(statement, name, *value)
-    };
-    if assigned(statement, table).iter().any(is_new) {
-        raise_afterwards(statement, table);
+pub fn follow_update(
+    statement: &Statement<'_>,
+    _: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    for table in changed {
+        let Some((_, column)) = table.sequence(statement) else {
+            continue;
+        };
+        let is_new = |(name, value): &(Vec<u8>, NodeId)| {
+            name.eq_ignore_ascii_case(column.as_bytes()) && !keeps_value(statement, name, *value)
+        };
+        if assigned(statement, table).iter().any(is_new) {
+            raise_afterwards(statement, table);
+        }
     }
+    Ok(Unchanged)
 }
 
 /// Ends the write with a step that raises the table's sequence above the ids that it has stored.
@@ -223,26 +210,26 @@ pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
     }
 }
 
-/// `SELECT NEXT 5 VALUES FROM seq`, `SELECT NEXT VALUE FROM seq`: any server tells the client the first number. None: it is another query.
-pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
+/// `SELECT NEXT 5 VALUES FROM seq`, `SELECT NEXT VALUE FROM seq`: any server tells the client the first number.
+pub fn next_value(statement: &Statement<'_>) -> PassResult {
     let Statement {
         sql,
         names,
         catalog,
         ..
     } = statement;
-    let count = next_count(statement)?;
+    let Some(count) = next_count(statement) else {
+        return Ok(Unchanged);
+    };
     let [table] = &names.tables[..] else {
-        return Some(construct(
-            "NEXT ... VALUES from several tables; name one sequence table",
-        ));
+        return construct("NEXT ... VALUES from several tables; name one sequence table");
     };
     let Source::Stored { schema, name } = table.source else {
-        return Some(construct(
-            "NEXT ... VALUES from a derived table; name the sequence table itself",
-        ));
+        return construct("NEXT ... VALUES from a derived table; name the sequence table itself");
     };
-    let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+    let Some(keyspace) = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref()) else {
+        return Ok(Unchanged);
+    };
     let name = name.name_of(sql);
     let name = keyspace.spelling(&name);
     // With a table's columns, the catalog learns whether the case of its name matters.
@@ -250,37 +237,32 @@ pub fn next(statement: &Statement<'_>) -> Option<Result<Route, Refusal>> {
         && catalog.columns(keyspace.name, &name).is_none()
     {
         let (keyspace, table) = (keyspace.name.to_owned(), name.into_owned());
-        return Some(Err(statement
+        return Err(statement
             .questions
-            .learn(Question::Columns { keyspace, table })));
+            .learn(Question::Columns { keyspace, table }));
     }
     let known = keyspace.vschema.and_then(|it| it.table(&name));
     if keyspace.vschema.is_some() && known.is_none_or(|it| it.kind != TableKind::Sequence) {
-        return Some(construct(
+        return construct(
             "NEXT used on a non-sequence table; name a table whose vschema type is `sequence`",
-        ));
+        );
     }
     if count == 0 {
-        return Some(construct(
+        return construct(
             "NEXT n VALUES where n is not a positive integer; write a number such as NEXT 10 VALUES",
-        ));
+        );
     }
     let sequence = Sequence {
         keyspace: keyspace.name.to_owned(),
         table: name.into_owned(),
         kind: SequenceKind::Explicit,
     };
-    let first = match statement.questions.numbers(sequence, count) {
-        Ok(first) => first,
-        Err(refusal) => return Some(Err(refusal)),
+    let first = statement.questions.numbers(sequence, count)?;
+    let Some(home) = keyspace.shards.first() else {
+        return Ok(Unchanged);
     };
-    let home = keyspace.shards.first()?;
     let sql = format!("SELECT {first} AS nextval");
-    Some(Ok(Route::One(Part::new(
-        home.set,
-        home.schema.clone(),
-        sql,
-    ))))
+    planned(Route::One(Part::new(home.set, home.schema.clone(), sql)))
 }
 
 /// The number after NEXT, or 0 if it is no positive integer. None: it is another query.

@@ -10,42 +10,32 @@ use vt_sql::{
     },
     value::string,
 };
-use vt_vschema::CompiledTable;
 
-use super::insert::Insert;
-use super::insert_batches::Batches;
-use super::insert_in_shards;
-use super::insert_source::target_columns;
-use super::locks::{Locks, may_lock_every_block};
+use super::constants::with_clock;
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::Column;
-use crate::sharding::context::Handled;
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_batches::Batches;
+use crate::sharding::dml::insert_source::target_columns;
+use crate::sharding::dml::locks::{Locks, may_lock_every_block};
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::select::constants::with_clock;
 
-pub fn route(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Route, Refusal> {
-    let Insert { statement, all, .. } = insert;
-    let mut sources = all.iter().filter(|it| it.id != insert.table.id);
-    // Each shard and each batch would have its own NOW().
-    if sources.any(|it| it.shards.len() > 1 && !it.is_copied)
-        && let Some(text) = with_clock(statement)?
-    {
-        return statement.again(&text, Handled::default());
+/// Each shard and each batch would have its own NOW().
+pub fn clock(insert: &Insert<'_, '_>) -> PassResult {
+    let mut sources = insert.all.iter().filter(|it| it.id != insert.table.id);
+    if insert.spreads_query() && sources.any(|it| it.shards.len() > 1 && !it.is_copied) {
+        return rewritten(with_clock(insert.statement)?);
     }
-    match insert_in_shards::route(insert, vschema)? {
-        Some(route) => Ok(route),
-        None => as_values(insert),
-    }
+    Ok(Unchanged)
 }
 
-/// Reads the rows, and plans the statement with them.
-pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
+/// Reads the rows, and writes them into the statement.
+pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     let statement = insert.statement;
-    let tree = statement.tree;
-    let root = tree.root();
-    let Some(query) = tree.child(root, |it| it == NodeKind::Query) else {
-        return construct("INSERT without rows");
+    let Some(query) = insert.query() else {
+        return Ok(Unchanged);
     };
     check_duplicates(insert)?;
     let text = without_options(&with_locks(insert, query), statement.options);
@@ -60,7 +50,7 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
             Answer::Rows(rows) => return with_rows(insert, query, &names, rows),
             Answer::TooLarge => {
                 if let Some(steps) = batches.steps()? {
-                    return Ok(Route::Steps(steps));
+                    return planned(Route::Steps(steps));
                 }
             }
             _ => {}
@@ -69,16 +59,16 @@ pub fn as_values(insert: &Insert<'_, '_>) -> Result<Route, Refusal> {
     with_rows(insert, query, &names, statement.questions.rows(reading)?)
 }
 
-/// Plans the statement with these rows, for these columns, in the place of its query.
+/// The statement with these rows, for these columns, in the place of its query.
 fn with_rows(
     insert: &Insert<'_, '_>,
     query: NodeId,
     names: &[Vec<u8>],
     rows: &[Vec<Vec<u8>>],
-) -> Result<Route, Refusal> {
+) -> PassResult {
     let statement = insert.statement;
     if rows.is_empty() {
-        return Ok(Route::Steps(Vec::new()));
+        return planned(Route::Steps(Vec::new()));
     }
     if rows[0].len() != names.len() {
         return Err(Refusal::ColumnCount(1));
@@ -95,7 +85,7 @@ fn with_rows(
     let mut splices = Splices::default();
     let values = [b"VALUES ", &rows.join(&b", "[..])[..]].concat();
     splices.replace(statement.tree.span(query), values);
-    statement.again(&splices.apply(statement.sql).bytes, Handled::default())
+    rewritten(splices.apply(statement.sql).bytes)
 }
 
 /// The query without the options that a server takes only from an outermost SELECT. None of them changes its rows.

@@ -10,6 +10,7 @@ use vt_sql::{
     },
 };
 
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::details::View;
 use crate::sharding::context::Statement;
 use crate::sharding::refusal::{Refusal, construct};
@@ -19,11 +20,8 @@ use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::select_item::{keep_names, value_of};
 use crate::sharding::table::{RoutedTable, details, kept_view, path, unqualify};
 
-/// The statement with one level of views replaced. None: it names no view.
-pub fn expanded(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-) -> Result<Option<Vec<u8>>, Refusal> {
+/// Replaces one level of views.
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     let (mut splices, mut views) = (Splices::default(), Vec::new());
     for table in all.iter().filter(|it| it.is_view(statement)) {
         let view = details(statement, table)?
@@ -55,15 +53,15 @@ pub fn expanded(
         } else if table.is_unlisted() {
             // With a vschema entry of its own, the write goes to the views of the shards.
             check_strings(statement, table, view)?;
-            return written_through(statement, table, view).map(Some);
+            return rewritten(written_through(statement, table, view)?);
         }
     }
     if views.is_empty() {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     unqualify(statement, &views, &mut splices);
     keep_names(statement.tree, statement.sql, &mut splices);
-    Ok(Some(splices.apply(statement.sql).bytes))
+    rewritten(splices.apply(statement.sql).bytes)
 }
 
 /// A server shows a view's strings in UTF-8 and with backslashes, whatever the session's settings are.

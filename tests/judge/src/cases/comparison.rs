@@ -13,12 +13,12 @@ use vt_vschema::{Keyspace, RoutingRule, Vschema};
 
 use super::others::{self, Reach};
 use super::rows::{LOOKUPS, Maker};
-use super::tables::{Known, Table, needed};
+use super::tables::{KnownColumns, Table, needed};
 use super::{File, Verdict, plans, read, sql_of};
-use crate::doubt::is_sorted_alike;
+use crate::nondeterminism::is_sorted_alike;
 use crate::one_server::{FIRST_NUMBER, OneServer};
-use crate::outcome::{Difference, Outcome, run};
 use crate::server::Server;
+use crate::statement_result::{Difference, StatementResult, run};
 use crate::world::World;
 
 const SHARDS: usize = 4;
@@ -27,7 +27,7 @@ const ORDERS: usize = 12;
 
 type Name = (String, String);
 
-pub struct Court {
+pub struct CaseComparison {
     whole: Conn,
     sharded: OneServer,
     rules: Rules,
@@ -41,7 +41,7 @@ pub struct Court {
     pub compared: usize,
 }
 
-impl Court {
+impl CaseComparison {
     pub async fn open(server: &Server, vschema: &Path, sets: usize) -> Result<Self> {
         // Two types exist in tests of Vitess alone.
         let text = read(vschema)?
@@ -87,7 +87,7 @@ impl Court {
             conn.query_drop("SET sql_mode = '', timestamp = 1700000000")
                 .await?;
         }
-        Ok(Court {
+        Ok(CaseComparison {
             whole,
             sharded: OneServer::new(world, parts),
             rules,
@@ -121,7 +121,7 @@ impl Court {
     }
 
     /// Adds the columns of a case to its tables, so that they serve for others, too.
-    pub fn learn(&mut self, sql: &str, file: &File<'_>, known: &Known) {
+    pub fn learn(&mut self, sql: &str, file: &File<'_>, known: &KnownColumns) {
         let tables = self
             .prepared(sql, file)
             .ok()
@@ -139,7 +139,7 @@ impl Court {
         &mut self,
         case: &Json,
         file: &File<'_>,
-        known: &Known,
+        known: &KnownColumns,
     ) -> Result<(Verdict, String)> {
         let plan = &case["plan"];
         let (sql, plain) = match self.prepared(sql_of(case), file) {
@@ -234,7 +234,7 @@ impl Court {
     async fn compare(
         &mut self,
         (sql, plain): (&str, &str),
-        expected: &Outcome,
+        expected: &StatementResult,
         plan: &Json,
         tables: &[Table],
     ) -> Result<(Verdict, String)> {
@@ -259,7 +259,7 @@ impl Court {
         // It asks about the server, the session, a sequence or a vindex.
         if self.sharded.reached.is_empty()
             && !expected.is_like(&found)
-            && !matches!(expected, Outcome::Changed(_))
+            && !matches!(expected, StatementResult::Changed(_))
         {
             return Ok((verdict(Verdict::Other), said));
         }
@@ -313,10 +313,14 @@ impl Court {
     }
 
     /// After a change, whether the tables have the same rows.
-    async fn have_same_rows(&mut self, expected: &Outcome, tables: &[Table]) -> Result<bool> {
+    async fn have_same_rows(
+        &mut self,
+        expected: &StatementResult,
+        tables: &[Table],
+    ) -> Result<bool> {
         for table in tables
             .iter()
-            .filter(|_| matches!(expected, Outcome::Changed(_)))
+            .filter(|_| matches!(expected, StatementResult::Changed(_)))
         {
             let sql = format!("SELECT * FROM `{}`.{}", table.keyspace, table.quoted());
             if !run(&mut self.whole, sql.as_bytes())
@@ -334,11 +338,11 @@ impl Court {
     async fn in_other_orders(
         &mut self,
         sql: &str,
-        expected: &Outcome,
-        found: &Outcome,
+        expected: &StatementResult,
+        found: &StatementResult,
         tables: &[Table],
     ) -> Result<bool> {
-        let count = |it: &Outcome| it.clone().into_rows().len();
+        let count = |it: &StatementResult| it.clone().into_rows().len();
         let difference = expected.difference(found);
         for order in 0..ORDERS {
             self.whole

@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use vt_sql::syntax::NodeKind;
 use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
 
-use super::by_key::{Change, MatchedRow, assigned};
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
-use crate::sharding::context::{Handled, Statement};
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, MatchedRow, assigned};
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::plan::{Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::RoutedTable;
 
@@ -73,11 +74,15 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
 }
 
 /// UPDATE or DELETE of a table that owns lookup vindexes.
-pub fn change(
+pub fn run(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
-    used: &RoutedTable<'_>,
-) -> Result<Route, Refusal> {
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let used = match changed {
+        [used] if is_affected(statement, used) => used,
+        _ => return Ok(Unchanged),
+    };
     let Some(vschema) = used.table else {
         return construct("a lookup vindex on a table that is not sharded");
     };
@@ -133,12 +138,7 @@ pub fn change(
         insertions.extend(insertion(lookup, used, changes.new).map(uncounted));
     }
     steps.extend(insertions);
-    let handled = Handled {
-        lookups: true,
-        ..Handled::default()
-    };
-    steps.extend(change.by_key(&rows, handled)?);
-    Ok(Route::Steps(steps))
+    nested_writes(statement, steps, change.by_key(&rows)?, Vec::new())
 }
 
 /// One vindex, and the rows that change.

@@ -1,17 +1,85 @@
-//! Reads lookup vindexes for an INSERT: to find the shards if the primary vindex is a lookup, and
-//! to verify lookups that the table does not own.
+//! Finds the keyspace ids of the rows of an INSERT. That reads lookup vindexes if the primary vindex is one, and to verify
+//! those that the table does not own.
 
 use vt_sql::{splice::quoted, value::Form};
-use vt_vschema::{TableVindex, vindex::KeyspaceId};
+use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
 
 use super::insert::Insert;
-use super::insert_rows::InsertRows;
+use super::insert_rows::{InsertRows, Value};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::lookup::consistent::ids_in_owner;
 use crate::sharding::lookup::{ask, first_value, id, is_any_shard, table};
 use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::sql::literal::stored_literal;
+use crate::sharding::sql::literal::{Key, stored_literal};
+
+/// Where each row lies. All vindexes have to agree, for rows are looked for by any of them.
+pub fn of_rows(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    primary: &TableVindex,
+    given: &InsertRows<'_>,
+) -> Result<Vec<KeyspaceId>, Refusal> {
+    let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
+        Some(_) => places(insert, primary, given)?,
+        None => {
+            let rows = given.rows.iter().enumerate();
+            let ids = rows.map(|(index, row)| {
+                let id = given.id(insert.statement, row, primary);
+                id.map_err(|it| explain(insert, given, index, it))
+            });
+            ids.collect::<Result<_, _>>()?
+        }
+    };
+    for vindex in vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned) {
+        if vindex.vindex.lookup().is_some() {
+            verify(insert, vindex, given, &ids)?;
+            continue;
+        }
+        for (row, id) in given.rows.iter().zip(&ids) {
+            match given.id(insert.statement, row, vindex) {
+                Ok(other) if other == *id => {}
+                // Nobody finds it by NULL.
+                Err(Refusal::NullKey(_)) => {}
+                Ok(_) => return construct(disagreement(vindex)),
+                Err(refusal) => return Err(refusal),
+            }
+        }
+    }
+    Ok(ids)
+}
+
+/// The server's own error for a key that is too large for its column, in place of the planner's.
+fn explain(
+    insert: &Insert<'_, '_>,
+    given: &InsertRows<'_>,
+    index: usize,
+    refusal: Refusal,
+) -> Refusal {
+    let Refusal::NoKey(name) = &refusal else {
+        return refusal;
+    };
+    let column = insert.table.column(insert.statement, name.as_bytes());
+    let read = |value| {
+        insert
+            .statement
+            .literals()
+            .read(value, ColumnKind::ANY_INTEGER)
+    };
+    match (column, given.value(&given.rows[index], name)) {
+        (Some(column), Value::Given(value))
+            if insert.is_strict()
+                && matches!(column.kind, ColumnKind::Integer { .. })
+                && matches!(read(value), Key::Integer(_)) =>
+        {
+            Refusal::OutOfRange {
+                column: column.name.clone(),
+                row: index + 1,
+            }
+        }
+        _ => refusal,
+    }
+}
 
 /// The ids that the vindex has for the value of each row. Values that are NULL have none.
 fn found(
@@ -74,7 +142,7 @@ fn found(
 }
 
 /// Where the rows lie whose primary vindex is a table.
-pub fn places(
+fn places(
     insert: &Insert<'_, '_>,
     primary: &TableVindex,
     given: &InsertRows<'_>,
@@ -94,7 +162,7 @@ pub fn places(
 }
 
 /// Refuses rows that would not be found by a vindex that another table keeps up.
-pub fn verify(
+fn verify(
     insert: &Insert<'_, '_>,
     vindex: &TableVindex,
     given: &InsertRows<'_>,
@@ -115,7 +183,7 @@ pub fn verify(
     }
 }
 
-pub fn disagreement(vindex: &TableVindex) -> String {
+fn disagreement(vindex: &TableVindex) -> String {
     format!(
         "a row whose {} does not map, by vindex {}, to the keyspace id of the row's primary vindex; use values that both vindexes map to the same keyspace id",
         vindex.columns.join(", "),

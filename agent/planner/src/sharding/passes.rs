@@ -1,0 +1,91 @@
+//! The planner's passes, in the order in which `pass_loop` runs them. A pass leaves a statement unchanged, rewrites it,
+//! or plans it.
+
+mod all_statements;
+mod constants;
+mod duplicate_key;
+mod exists;
+mod find_first;
+mod found_rows;
+mod insert;
+mod insert_in_shards;
+mod insert_select;
+mod lookup_writes;
+mod move_rows;
+pub mod pass;
+mod query;
+mod reference_tables;
+mod sequence;
+mod skip_locked;
+mod stream;
+mod update_delete;
+pub mod variables;
+mod views;
+mod vindex_table;
+
+use self::pass::PassFunction::{Change, Insert, Query, Tables, Text, Values};
+use self::pass::PassOption::{NotAfter, Once, Optional, Outermost};
+use self::pass::{Pass, pass};
+
+#[rustfmt::skip]
+pub const PASSES: &[Pass] = &[
+    pass("next_value", Text(sequence::next_value)),
+    PLAIN_SYNTAX,
+    REFERENCE_SOURCES,
+    pass("version_comments", Text(all_statements::version_comments)),
+    pass("vindex_table", Text(vindex_table::run)),
+    pass("catalog", Text(all_statements::complete_catalog)),
+    pass("views", Tables(views::run)),
+    pass("variables", Tables(variables::replace)),
+    pass("checks", Tables(all_statements::checks)),
+    pass("no_tables", Tables(all_statements::no_tables)),
+    pass("column_list", Text(insert::column_list)),
+    // Up to here, every table has all its shards.
+    pass("routing", Tables(all_statements::routing)),
+
+    pass("assignment", Query(variables::assignment)),
+    pass("queue_comments", Query(skip_locked::version_comments)),
+    pass("skip_locked", Query(skip_locked::run)).with(&[Once]),
+    pass("named_locks", Query(query::named_locks)),
+    pass("constants", Query(constants::run)),
+    pass("automatic_keys", Query(query::automatic_keys)),
+    pass("found_rows", Query(found_rows::run)),
+    pass("exists", Query(exists::run)),
+    pass("lists", Query(query::lists)),
+    pass("stream", Query(stream::run)),
+    pass("reduce", Query(query::reduce)),
+    pass("target", Query(query::target)),
+
+    pass("unsharded_insert", Insert(insert::unsharded)),
+    pass("sequence", Values(sequence::fill_ids)),
+    pass("insert_at_source", Insert(reference_tables::insert_at_source)),
+    pass("reference_defaults", Values(reference_tables::defaults)),
+    pass("reference_values", Values(reference_tables::values)).with(&[Once]),
+    pass("insert_in_copies", Values(reference_tables::insert_in_copies)),
+    pass("pinned_insert", Insert(insert::pinned)),
+    pass("insert_clock", Insert(insert_select::clock)),
+    pass("insert_in_shards", Insert(insert_in_shards::run)),
+    pass("insert_select", Insert(insert_select::run)),
+    pass("unique_keys", Values(duplicate_key::unique_keys)),
+    // The lock belongs before the search for conflicts, and a text from `vindex_values` has been through that search.
+    pass("lock_lookups", Values(duplicate_key::lock_lookups)).with(&[NotAfter("vindex_values")]),
+    pass("conflicts", Values(duplicate_key::conflicts)),
+    pass("vindex_values", Values(insert::vindex_values)).with(&[Once, NotAfter("unique_keys")]),
+    pass("insert_rows", Values(insert::by_rows)),
+
+    pass("follow_ids", Change(sequence::follow_update)),
+    pass("change_at_source", Change(reference_tables::change_at_source)),
+    pass("reference_rows", Change(reference_tables::by_key)).with(&[Once]),
+    pass("change_in_copies", Change(reference_tables::change_in_copies)),
+    pass("several_tables", Change(update_delete::several_tables)),
+    pass("move_rows", Change(move_rows::run)).with(&[Once]),
+    pass("lookup_writes", Change(lookup_writes::run)).with(&[Once]),
+    pass("local_write", Change(update_delete::local)),
+    pass("find_first", Change(find_first::run)).with(&[Outermost, Optional]),
+    pass("write_with_unions", Change(update_delete::with_unions)),
+    pass("by_key", Change(update_delete::by_key)),
+];
+
+// PREPARE needs these too.
+pub const PLAIN_SYNTAX: Pass = pass("plain_syntax", Text(all_statements::plain_syntax));
+pub const REFERENCE_SOURCES: Pass = pass("reference_sources", Text(reference_tables::sources));

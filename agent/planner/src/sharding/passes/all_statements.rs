@@ -1,0 +1,95 @@
+//! Small passes that all kinds of statements go through.
+
+use vt_sql::{Lexer, Span, TokenKind, splice::Splices, syntax::NodeKind};
+
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use super::{constants, update_delete};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Route;
+use crate::sharding::sql::clauses::without_version_marks;
+use crate::sharding::table::RoutedTable;
+use crate::sharding::{route, table};
+
+/// Removes the syntax that servers do not know, or in which a table cannot be replaced.
+pub fn plain_syntax(statement: &Statement<'_>) -> PassResult {
+    // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
+    let tree = statement.tree;
+    let mut splices = Splices::default();
+    for node in tree.descendants(tree.root()) {
+        if tree.kind(node) == NodeKind::VindexHints {
+            splices.replace(tree.span(node), Vec::new());
+        }
+    }
+    // `TABLE t` has no place for a union of shards.
+    if splices.is_empty()
+        && statement
+            .names
+            .blocks
+            .iter()
+            .any(|it| tree.kind(it.node) == NodeKind::Table)
+    {
+        let words =
+            Lexer::new(statement.sql, statement.options).filter(|it| it.kind == TokenKind::Word);
+        let mut words: Vec<Span> = words.map(|it| it.span).collect();
+        words.retain(|it| it.of(statement.sql).eq_ignore_ascii_case(b"TABLE"));
+        for block in statement
+            .names
+            .blocks
+            .iter()
+            .filter(|it| tree.kind(it.node) == NodeKind::Table)
+        {
+            let name = table::path(statement, block.node);
+            if let Some(word) = words.iter().rfind(|it| it.end <= name.start) {
+                splices.replace(*word, "SELECT * FROM");
+            }
+        }
+    }
+    rewritten((!splices.is_empty()).then(|| splices.apply(statement.sql).bytes))
+}
+
+pub fn version_comments(statement: &Statement<'_>) -> PassResult {
+    if !is_cut_into_clauses(statement) {
+        return Ok(Unchanged);
+    }
+    rewritten(without_version_marks(statement))
+}
+
+/// Whether it is a write whose plan may make a query of its clauses.
+fn is_cut_into_clauses(statement: &Statement<'_>) -> bool {
+    let (tree, root) = (statement.tree, statement.tree.root());
+    match tree.kind(root) {
+        NodeKind::Insert { .. } => tree.child(root, |it| it == NodeKind::Query).is_some(),
+        NodeKind::Update { .. } | NodeKind::Delete { .. } => true,
+        _ => false,
+    }
+}
+
+/// Asks for the columns and views that the later passes take for granted.
+pub fn complete_catalog(statement: &Statement<'_>) -> PassResult {
+    match table::unknown(statement) {
+        Some(question) => Err(statement.questions.learn(question)),
+        None => Ok(Unchanged),
+    }
+}
+
+pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if constants::stores_time(statement, all) {
+        statement.questions.reads_clock.set(true);
+    }
+    update_delete::check_targets(statement)?;
+    table::check_column_spellings(statement, all)?;
+    Ok(Unchanged)
+}
+
+/// An INSERT without a table of a keyspace is refused later.
+pub fn no_tables<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    let kind = statement.tree.kind(statement.tree.root());
+    if all.is_empty() && !matches!(kind, NodeKind::Insert { .. }) {
+        return planned(Route::Anywhere);
+    }
+    Ok(Unchanged)
+}
+
+pub fn routing<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    route::narrow(statement, all).map(|()| Unchanged)
+}

@@ -1,0 +1,132 @@
+//! INSERT and REPLACE: sends each row to the shard of its sharding key.
+
+use std::collections::BTreeMap;
+
+use vt_sql::{splice::Splices, syntax::NodeKind};
+use vt_vschema::{CompiledTable, TableKind, vindex::Destination};
+
+use super::lookup_writes;
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::insert::{Insert, with_steps};
+use crate::sharding::dml::insert_rows::{Duplicates, InsertRows, Row};
+use crate::sharding::dml::{computed_values, keyspace_ids};
+use crate::sharding::plan::Route;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::table::owners;
+
+pub fn column_list(statement: &Statement<'_>) -> PassResult {
+    match statement.tree.kind(statement.tree.root()) {
+        NodeKind::Insert { .. } => rewritten(with_empty_list(statement)),
+        _ => Ok(Unchanged),
+    }
+}
+
+/// `INSERT INTO t VALUES ()` and `INSERT INTO t () VALUES (1)` as `INSERT INTO t () VALUES ()` and `INSERT INTO t VALUES (1)`: a missing
+/// list means all columns, and an empty one none. None: the list is as the rows need it.
+fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
+    let tree = statement.tree;
+    let child = |kind| tree.child(tree.root(), |it| it == kind);
+    let is_empty = |node| tree.children(node).next().is_none();
+    let are_empty = tree.children(child(NodeKind::Values)?).all(is_empty);
+    let mut splices = Splices::default();
+    match child(NodeKind::Columns) {
+        None if are_empty => splices.insert(tree.span(child(NodeKind::Table)?).end, " ()"),
+        Some(list) if !are_empty && is_empty(list) => splices.replace(tree.span(list), " "),
+        _ => return None,
+    }
+    Some(splices.apply(statement.sql).bytes)
+}
+
+/// Plans an INSERT into an unsharded keyspace, or into a table that the catalog does not know.
+pub fn unsharded(insert: &Insert<'_, '_>) -> PassResult {
+    let table = insert.table;
+    let Some(vschema) = table.table else {
+        return planned(insert.whole(0)?);
+    };
+    if !table.columns(insert.statement).is_empty()
+        || matches!(vschema.kind, TableKind::Reference { source: Some(_) })
+    {
+        return Ok(Unchanged);
+    }
+    match insert.home().filter(|_| table.is_unlisted()) {
+        // Only the server knows all temporary tables.
+        Some(shard) => planned(insert.whole(shard)?),
+        None => Err(Refusal::UnknownTable {
+            keyspace: table.keyspace.name.to_owned(),
+            table: insert.name(),
+        }),
+    }
+}
+
+/// Plans an INSERT into a table that lies in one shard, unless the rows of its query need numbers of a sequence first.
+pub fn pinned(insert: &Insert<'_, '_>) -> PassResult {
+    let has_sequence = insert
+        .table
+        .table
+        .is_some_and(|it| it.auto_increment.is_some());
+    let needs_numbers = has_sequence && insert.query().is_some();
+    match insert.home() {
+        Some(shard) if !insert.table.is_copied && !needs_numbers => planned(insert.whole(shard)?),
+        _ => Ok(Unchanged),
+    }
+}
+
+/// Replaces the expressions in vindex columns by their values.
+pub fn vindex_values(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    let computed = given.computed(insert.statement, |column| {
+        let mut columns = vschema.vindexes.iter().flat_map(|it| &it.columns);
+        columns.any(|it| it.as_bytes().eq_ignore_ascii_case(column))
+    });
+    rewritten(computed_values::with_literals(insert, given, &computed)?)
+}
+
+/// The last pass for an INSERT. Subqueries are computed first if the rows go to several shards.
+pub fn by_rows(
+    insert: &Insert<'_, '_>,
+    vschema: &CompiledTable,
+    given: &mut InsertRows<'_>,
+) -> PassResult {
+    let tree = insert.statement.tree;
+    let primary = insert.primary()?;
+    let ids = keyspace_ids::of_rows(insert, vschema, primary, given)?;
+    let mut by_shard: BTreeMap<usize, Vec<&Row>> = BTreeMap::new();
+    for (row, id) in given.rows.iter().zip(&ids) {
+        let [shard] = owners(insert.table, Destination::One(id.clone()))[..] else {
+            return Err(Refusal::NoKey(primary.columns.join(", ")));
+        };
+        by_shard.entry(shard).or_default().push(row);
+    }
+    let reading = given.values(|_, value| {
+        let mut nodes = tree.descendants(value);
+        nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
+    });
+    if !reading.is_empty() && by_shard.len() > 1 {
+        return rewritten(computed_values::with_literals(insert, given, &reading)?);
+    }
+    let mut parts = Vec::new();
+    for (shard, rows) in by_shard {
+        if reading.is_empty() {
+            insert.blocks(given, shard, &rows, &mut parts)?;
+        } else {
+            parts.push(insert.part(given, shard, None)?);
+        }
+    }
+    let lookups = match given.duplicates {
+        Duplicates::UpdatedInShard => Vec::new(),
+        _ => lookup_writes::inserted(insert, vschema, given, &ids)?,
+    };
+    let route = with_steps(lookups, parts);
+    if given.duplicates != Duplicates::NoneSoFar {
+        return planned(route);
+    }
+    let mut steps = route.into_steps()?;
+    for step in &mut steps {
+        step.inserts_one = step.counts;
+    }
+    planned(Route::Steps(steps))
+}

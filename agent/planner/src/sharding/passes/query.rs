@@ -1,0 +1,69 @@
+//! The short passes for queries. Their work is done in `select`.
+
+use vt_sql::syntax::NodeKind;
+
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
+use crate::sharding::context::Statement;
+use crate::sharding::plan::Route;
+use crate::sharding::refusal::construct;
+use crate::sharding::select::target::Target;
+use crate::sharding::select::{automatic_keys, lists, reduce};
+use crate::sharding::table::RoutedTable;
+
+/// A named lock excludes nobody who asks another server for it.
+pub fn named_locks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    const FUNCTIONS: [&str; 5] = [
+        "GET_LOCK",
+        "RELEASE_LOCK",
+        "RELEASE_ALL_LOCKS",
+        "IS_FREE_LOCK",
+        "IS_USED_LOCK",
+    ];
+    let tree = statement.tree;
+    let mut sets = all
+        .iter()
+        .flat_map(|it| it.keyspace.shards)
+        .map(|it| it.set);
+    let first = sets.next();
+    let calls = tree
+        .descendants(tree.root())
+        .filter(|it| matches!(tree.kind(*it), NodeKind::Call { .. }));
+    let mut called = calls
+        .filter_map(|it| tree.children(it).next())
+        .map(|it| statement.text(it));
+    match sets.any(|it| Some(it) != first)
+        && called.any(|name| {
+            FUNCTIONS
+                .iter()
+                .any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+        }) {
+        true => construct(
+            "GET_LOCK() or another named-lock function in a query of tables on several replica sets; call it in a SELECT without FROM",
+        ),
+        false => Ok(Unchanged),
+    }
+}
+
+pub fn automatic_keys<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    if !reduce::is_spread(all) {
+        return Ok(Unchanged);
+    }
+    rewritten(automatic_keys::with_wrapped_items(statement, all))
+}
+
+pub fn lists<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    for table in all {
+        lists::divide(statement, table);
+    }
+    Ok(Unchanged)
+}
+
+pub fn reduce<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    rewritten(reduce::reduce(statement, all)?)
+}
+
+/// The last pass for a query: one server computes the result.
+pub fn target<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
+    let part = Target::of(all).part(statement, all, None)?;
+    planned(lists::with_hints(statement, all, Route::One(part)))
+}

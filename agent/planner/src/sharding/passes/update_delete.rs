@@ -1,0 +1,183 @@
+//! UPDATE and DELETE: one statement if one server has all affected rows, one for each shard if the
+//! shards are independent, and otherwise by primary key.
+
+use vt_sql::syntax::{
+    NodeId, NodeKind,
+    names::{Source, TableUse, Value},
+};
+
+use super::lookup_writes;
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes, planned};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, assigned, is_joined};
+use crate::sharding::dml::column_values::keeps_value;
+use crate::sharding::dml::in_place::InPlace;
+use crate::sharding::refusal::Refusal;
+use crate::sharding::sql::literal::Key;
+use crate::sharding::table::{RoutedTable, facts};
+
+/// If one of several changed tables has rows to move or lookups to maintain, each table gets statements of its own.
+pub fn several_tables(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let mut is_followed = false;
+    for table in changed.iter().filter(|_| changed.len() > 1) {
+        is_followed |= sets_key(statement, table)? || lookup_writes::is_affected(statement, table);
+    }
+    if !is_followed {
+        return Ok(Unchanged);
+    }
+    by_key(statement, all, changed)
+}
+
+/// Plans a statement whose servers need no rows of other shards.
+pub fn local(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    match InPlace::of(statement, all, changed) {
+        Some(servers) if !servers.reads_other_shards() => planned(servers.route(statement)?),
+        _ => Ok(Unchanged),
+    }
+}
+
+/// Plans one whose servers read other shards, as unions or as fetched rows.
+pub fn with_unions(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    InPlace::of(statement, all, changed).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
+}
+
+/// The last pass for UPDATE and DELETE: finds the rows of all tables, and then changes them by key.
+pub fn by_key(
+    statement: &Statement<'_>,
+    all: &[RoutedTable<'_>],
+    changed: &[&RoutedTable<'_>],
+) -> PassResult {
+    let mut found = Vec::new();
+    for used in changed {
+        let change = Change::of(statement, all, used, &|_| false)?;
+        let rows = change.rows(&[])?;
+        found.push((change, rows));
+    }
+    let texts = found.iter().map(|(change, rows)| change.by_key(rows));
+    let texts = texts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
+    nested_writes(statement, Vec::new(), texts, Vec::new())
+}
+
+/// MySQL lets no subquery read the table that a statement changes, except through a derived table. A union of shards is one, so no
+/// server would object.
+pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
+    let Statement {
+        tree,
+        sql,
+        names,
+        catalog,
+        ..
+    } = statement;
+    let stored = |table: &TableUse| {
+        let Source::Stored { schema, name } = table.source else {
+            return None;
+        };
+        let keyspace = catalog.keyspace(schema.map(|it| it.name_of(sql)).as_deref())?;
+        Some((
+            (keyspace.name, name.name_of(sql)),
+            table.alias.unwrap_or(name).name_of(sql),
+        ))
+    };
+    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    if is_insert
+        && tree
+            .child(tree.root(), |it| it == NodeKind::Query)
+            .is_some()
+    {
+        return Ok(());
+    }
+    let is_derived = |table: &TableUse| {
+        tree.descendants(tree.root()).any(|it| {
+            matches!(
+                tree.kind(it),
+                NodeKind::Derived { .. } | NodeKind::CommonTable
+            ) && tree.span(it).contains(tree.span(table.node))
+        })
+    };
+    for target in names.tables.iter().filter(|it| it.changes) {
+        let Some((name, alias)) = stored(target) else {
+            continue;
+        };
+        // An unsharded table stays as it is, and its server objects.
+        if catalog
+            .keyspace(Some(name.0.as_bytes()))
+            .is_some_and(|it| it.vschema.is_none())
+        {
+            continue;
+        }
+        let is_same = |it: &TableUse| {
+            stored(it).is_some_and(|it| it.0 == name && (!is_insert || it.1 == alias))
+        };
+        if names
+            .tables
+            .iter()
+            .any(|it| it.block != target.block && is_same(it) && !is_derived(it))
+        {
+            return Err(Refusal::ReadsTarget(
+                String::from_utf8_lossy(&alias).into_owned(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a row may have to lie elsewhere afterwards. Refuses a change of columns that other vindexes find rows by.
+pub fn sets_key(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<bool, Refusal> {
+    let Some(vschema) = used.table else {
+        return Ok(false);
+    };
+    let assigned = assigned(statement, used);
+    let find = |column: &String| {
+        let mut assigned = assigned.iter();
+        assigned.find(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()))
+    };
+    let others = vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned);
+    for column in others.flat_map(|it| &it.columns) {
+        if find(column).is_some_and(|(_, value)| !is_same(statement, used, column, *value)) {
+            return Err(Refusal::KeyChange(column.clone()));
+        }
+    }
+    let Some(primary) = vschema.primary() else {
+        return Ok(false);
+    };
+    let mut keys = primary.columns.iter();
+    let changed = keys.find(|column| {
+        find(column).is_some_and(|(_, value)| !is_same(statement, used, column, *value))
+    });
+    match changed {
+        Some(column) if primary.vindex.function().is_none() => {
+            Err(Refusal::KeyChange(column.clone()))
+        }
+        changed => Ok(changed.is_some()),
+    }
+}
+
+/// Whether the rows have that value already, as in `SET id = 1 .. WHERE id = 1`.
+fn is_same(statement: &Statement<'_>, used: &RoutedTable<'_>, column: &str, value: NodeId) -> bool {
+    let mut columns = used.columns(statement).iter();
+    let Some(kind) = columns.find(|it| it.name.eq_ignore_ascii_case(column)) else {
+        return false;
+    };
+    if keeps_value(statement, column.as_bytes(), value) && !is_joined(statement, used) {
+        return true;
+    }
+    let new = statement.literals().stored(value, kind.kind);
+    let mut facts = facts(statement, used.id, column);
+    matches!(new, Key::Integer(_) | Key::Text(_))
+        && facts.any(|fact| match fact.value {
+            Value::Constant(old) => statement.literals().read(old, kind.kind) == new,
+            _ => false,
+        })
+}
