@@ -172,6 +172,15 @@ impl Statement<'_> {
         result
     }
 
+    /// Query, Insert, Update or Delete.
+    pub fn kind(&self) -> NodeKind {
+        self.tree.kind(self.tree.root())
+    }
+
+    pub fn is_insert(&self) -> bool {
+        matches!(self.kind(), NodeKind::Insert { .. })
+    }
+
     /// The name of a column, without its table. None: the node is something else.
     pub fn column_name(&self, node: NodeId) -> Option<Cow<'_, [u8]>> {
         let node =

@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
-use vt_sql::syntax::NodeKind;
-
 use crate::sharding::context::{Context, Statement};
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
@@ -46,8 +44,9 @@ impl PassLoop<'_> {
         history: &mut History,
     ) -> Result<ControlFlow<Route, Vec<u8>>, Refusal> {
         let (mut inputs, questions) = (PassInputs::default(), statement.questions);
+        let kind = statement.kind();
         for pass in self.passes {
-            if history.skips(pass) {
+            if !pass.function.applies_to(kind) || history.skips(pass) {
                 continue;
             }
             let asked = questions.count();
@@ -115,35 +114,37 @@ struct PassInputs<'a> {
 
 impl<'a> PassInputs<'a> {
     fn call(&mut self, statement: &Statement<'a>, function: PassFunction) -> PassResult {
-        if let PassFunction::Text(run) = function {
-            return run(statement);
-        }
-        let all = match &mut self.tables {
-            Some(all) => all,
-            None => self.tables.insert(stored(statement)?),
-        };
-        match (function, statement.tree.kind(statement.tree.root())) {
-            (PassFunction::Tables(run), _) | (PassFunction::Query(run), NodeKind::Query) => {
-                run(statement, all)
+        match function {
+            PassFunction::Text(run) => run(statement),
+            PassFunction::Tables(run) | PassFunction::Query(run) => {
+                run(statement, tables(&mut self.tables, statement)?)
             }
-            (PassFunction::Insert(run), NodeKind::Insert { .. }) => {
-                run(&Insert::of(statement, all)?)
+            PassFunction::Change(run) => run(statement, tables(&mut self.tables, statement)?),
+            PassFunction::Insert(run) => {
+                let insert = Insert::of(statement, tables(&mut self.tables, statement)?);
+                insert.map_or(Ok(PassOutcome::Unchanged), |it| run(&it))
             }
-            (PassFunction::Values(run), NodeKind::Insert { .. }) => {
-                let insert = Insert::of(statement, all)?;
+            PassFunction::Values(run) => {
+                let Some(insert) = Insert::of(statement, tables(&mut self.tables, statement)?)
+                else {
+                    return Ok(PassOutcome::Unchanged);
+                };
                 if self.rows.is_none() {
                     self.rows = InsertRows::of(statement, insert.table)?;
                 }
-                match (insert.table.table, &mut self.rows) {
-                    (Some(vschema), Some(rows)) => run(&insert, vschema, rows),
-                    _ => Ok(PassOutcome::Unchanged),
-                }
+                let rows = self.rows.as_mut();
+                rows.map_or(Ok(PassOutcome::Unchanged), |it| run(&insert, it))
             }
-            (PassFunction::Change(run), NodeKind::Update { .. } | NodeKind::Delete { .. }) => {
-                let changed = all.iter().filter(|it| statement.names.table(it.id).changes);
-                run(statement, all, &Vec::from_iter(changed))
-            }
-            _ => Ok(PassOutcome::Unchanged),
         }
+    }
+}
+
+fn tables<'t, 'a>(
+    known: &'t mut Option<Vec<RoutedTable<'a>>>,
+    statement: &Statement<'a>,
+) -> Result<&'t mut [RoutedTable<'a>], Refusal> {
+    match known {
+        Some(all) => Ok(all),
+        None => Ok(known.insert(stored(statement)?)),
     }
 }

@@ -31,10 +31,10 @@ use self::pass::{Pass, pass};
 pub const PASSES: &[Pass] = &[
     pass("next_value", Text(sequence::next_value)),
     PLAIN_SYNTAX,
-    REFERENCE_SOURCES,
     pass("version_comments", Text(all_statements::version_comments)),
     pass("vindex_table", Text(vindex_table::run)),
-    pass("catalog", Text(all_statements::complete_catalog)),
+    REFERENCE_SOURCES,
+    pass("catalog", Tables(all_statements::complete_catalog)),
     pass("views", Tables(views::run)),
     pass("variables", Tables(variables::replace)),
     pass("checks", Tables(all_statements::checks)),
@@ -56,7 +56,8 @@ pub const PASSES: &[Pass] = &[
     pass("reduce", Query(query::reduce)),
     pass("target", Query(query::target)),
 
-    pass("unsharded_insert", Insert(insert::unsharded)),
+    pass("unsharded_insert", Tables(insert::unsharded)),
+    pass("unknown_table", Insert(insert::unknown_table)),
     pass("sequence", Values(sequence::fill_ids)),
     pass("insert_at_source", Insert(reference_tables::insert_at_source)),
     pass("reference_defaults", Values(reference_tables::defaults)),
@@ -88,4 +89,4 @@ pub const PASSES: &[Pass] = &[
 
 // PREPARE needs these too.
 pub const PLAIN_SYNTAX: Pass = pass("plain_syntax", Text(all_statements::plain_syntax));
-pub const REFERENCE_SOURCES: Pass = pass("reference_sources", Text(reference_tables::sources));
+pub const REFERENCE_SOURCES: Pass = pass("reference_sources", Tables(reference_tables::sources));

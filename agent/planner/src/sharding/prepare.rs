@@ -6,17 +6,18 @@ use vt_sql::{LexOptions, syntax::Modes};
 use crate::sharding::catalog::Catalog;
 use crate::sharding::context::{Statement, with_context};
 use crate::sharding::dml::in_place;
+use crate::sharding::pass_loop;
 use crate::sharding::passes::pass::{Pass, PassFunction, PassResult, pass, planned};
 use crate::sharding::passes::{PLAIN_SYNTAX, REFERENCE_SOURCES};
 use crate::sharding::plan::{Answers, Plan, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::select::target::Target;
-use crate::sharding::{pass_loop, table};
+use crate::sharding::table::{self, RoutedTable};
 
 const PASSES: &[Pass] = &[
     PLAIN_SYNTAX,
     REFERENCE_SOURCES,
-    pass("first_shard", PassFunction::Text(in_first_shard)),
+    pass("first_shard", PassFunction::Tables(in_first_shard)),
 ];
 
 /// Plans a statement to be prepared and not to be run: every table is its part in one shard.
@@ -34,20 +35,19 @@ pub fn shape(
     Ok(plan)
 }
 
-fn in_first_shard(statement: &Statement<'_>) -> PassResult {
-    if let Some(question) = table::unknown(statement) {
+fn in_first_shard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
+    if let Some(question) = table::unknown(statement, all) {
         return planned(Route::Ask(question));
     }
     // The first shard has the views, too.
-    let mut all = table::stored(statement)?;
-    for table in &mut all {
+    for table in &mut *all {
         table.shards = vec![0];
         table.is_copied = false;
     }
-    let changed = all.iter().find(|it| statement.names.table(it.id).changes);
-    let target = changed.map_or_else(|| Target::of(&all), |it| Target::at(&it.keyspace, 0));
+    let changed = table::changed(statement, all).next();
+    let target = changed.map_or_else(|| Target::of(all), |it| Target::at(&it.keyspace, 0));
     planned(match all.is_empty() {
         true => Route::Anywhere,
-        false => Route::One(in_place::part(statement, target, &all)?),
+        false => Route::One(in_place::part(statement, target, all)?),
     })
 }

@@ -9,8 +9,6 @@ pub mod whole_groups;
 
 use std::collections::BTreeSet;
 
-use vt_sql::syntax::NodeKind;
-
 use self::joins::follow_joins;
 use crate::sharding::context::Statement;
 use crate::sharding::lookup;
@@ -34,10 +32,7 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
             used.shards.retain(is_there);
         }
     }
-    let is_insert = matches!(
-        statement.tree.kind(statement.tree.root()),
-        NodeKind::Insert { .. }
-    );
+    let is_insert = statement.is_insert();
     let scatters = |it: &&RoutedTable<'_>| {
         let gets_rows = is_insert && statement.names.table(it.id).changes;
         it.shards.len() > 1 && !(it.is_narrowed || it.is_copied || gets_rows)

@@ -45,6 +45,12 @@ pub struct RoutedTable<'a> {
 }
 
 impl RoutedTable<'_> {
+    /// The columns of its primary vindex, if it has one.
+    pub fn sharding_columns(&self) -> &[String] {
+        let primary = self.table.and_then(|it| it.primary());
+        primary.map_or(&[], |it| &it.columns)
+    }
+
     pub fn columns<'a>(&self, statement: &Statement<'a>) -> &'a [Column] {
         let columns = statement.catalog.columns(self.keyspace.name, &self.name);
         columns.unwrap_or_default()
@@ -109,9 +115,25 @@ impl RoutedTable<'_> {
     }
 }
 
+/// The tables that the statement writes to.
+pub fn changed<'s, 'a>(
+    statement: &Statement<'_>,
+    all: &'s [RoutedTable<'a>],
+) -> impl Iterator<Item = &'s RoutedTable<'a>> {
+    all.iter().filter(|it| statement.names.table(it.id).changes)
+}
+
+/// None: it writes to several.
+pub fn only_changed<'s, 'a>(
+    statement: &Statement<'_>,
+    all: &'s [RoutedTable<'a>],
+) -> Option<&'s RoutedTable<'a>> {
+    let mut tables = changed(statement, all);
+    tables.next().filter(|_| tables.next().is_none())
+}
+
 /// The first thing that the catalog lacks of the statement's tables. The columns of unsharded keyspaces are needed beside other keyspaces.
-pub fn unknown(statement: &Statement<'_>) -> Option<Question> {
-    let all = stored(statement).ok()?;
+pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Question> {
     let is_mixed = all
         .iter()
         .any(|it| it.keyspace.name != all[0].keyspace.name);
@@ -236,9 +258,7 @@ fn choose(
     used: &mut RoutedTable<'_>,
     target: &Target,
 ) -> Result<(), Refusal> {
-    let Statement { tree, names, .. } = statement;
-    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
-    if is_insert || names.tables.len() > 1 || used.is_copied {
+    if statement.is_insert() || statement.names.tables.len() > 1 || used.is_copied {
         return construct(
             "a shard or key range in a table name, in an INSERT, with other tables, or on a reference table; use it in a single-table SELECT, UPDATE or DELETE, or run USE `keyspace:shard`",
         );

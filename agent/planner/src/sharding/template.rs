@@ -147,7 +147,7 @@ impl Template {
             .filter(|(span, _)| span.end <= name.start);
         let segment = segment.count();
         let start = skeleton.start(segment);
-        let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+        let is_insert = statement.is_insert();
         let template = Template {
             decides,
             column: table.column(statement, column.as_bytes())?.clone(),
@@ -254,7 +254,7 @@ impl Template {
 
 /// The only value that the statement has for the column.
 fn deciding(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &str) -> Option<NodeId> {
-    if let NodeKind::Insert { .. } = statement.tree.kind(statement.tree.root()) {
+    if let NodeKind::Insert { .. } = statement.kind() {
         let given = InsertRows::of(statement, table).ok()??;
         let [row] = &given.rows[..] else {
             return None;
@@ -290,8 +290,7 @@ fn changes_keys(statement: &Statement<'_>, used: &RoutedTable<'_>, table: &Compi
     match tree.kind(root) {
         NodeKind::Query => false,
         NodeKind::Update { .. } => {
-            let changes = tree.child(root, |it| it == NodeKind::Assignments);
-            let changes = changes.into_iter().flat_map(|it| tree.children(it));
+            let changes = tree.items(root, NodeKind::Assignments);
             let columns = changes.filter_map(|it| tree.children(tree.children(it).next()?).last());
             let mut names = columns.map(|it| tree.span(it).name_of(sql));
             names.any(|name| {

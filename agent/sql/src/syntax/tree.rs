@@ -1,6 +1,6 @@
 //! A parsed statement: an arena of nodes, and the methods that traverse it.
 
-use super::node::{Link, Node, NodeId, NodeKind};
+use super::node::{Function, Link, Node, NodeId, NodeKind};
 use crate::token::Span;
 
 /// One statement as nodes. It holds no text: what is asked for by text takes the one that was parsed.
@@ -50,6 +50,34 @@ impl Tree {
     /// The first child that is of such a kind.
     pub fn child(&self, id: NodeId, is_wanted: impl Fn(NodeKind) -> bool) -> Option<NodeId> {
         self.children(id).find(|child| is_wanted(self.kind(*child)))
+    }
+
+    /// The children of the first child of this kind, such as the items of a clause. It has none if there is no such child.
+    pub fn items(&self, id: NodeId, kind: NodeKind) -> impl Iterator<Item = NodeId> + '_ {
+        let clause = self.child(id, |it| it == kind);
+        clause.into_iter().flat_map(|it| self.children(it))
+    }
+
+    /// From the start of the first child to the end of the last.
+    pub fn span_of_children(&self, id: NodeId) -> Option<Span> {
+        let spans = self.children(id).map(|it| self.span(it));
+        spans.reduce(|first, last| Span::new(first.start, last.end))
+    }
+
+    /// None: the node is not a call.
+    pub fn function(&self, id: NodeId) -> Option<Function> {
+        match self.kind(id) {
+            NodeKind::Call { function, .. } => Some(function),
+            _ => None,
+        }
+    }
+
+    /// Whether a SELECT has DISTINCT. None: the node is not a SELECT.
+    pub fn is_distinct(&self, id: NodeId) -> Option<bool> {
+        match self.kind(id) {
+            NodeKind::Select { distinct, .. } => Some(distinct),
+            _ => None,
+        }
     }
 
     /// The node and all below it, each before its children, in the order of the text.

@@ -49,8 +49,7 @@ pub struct MatchedRow<'a> {
 /// The columns of a table that an UPDATE sets, with their values.
 pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u8>, NodeId)> {
     let tree = statement.tree;
-    let changes = tree.child(tree.root(), |it| it == NodeKind::Assignments);
-    let changes = changes.into_iter().flat_map(|it| tree.children(it));
+    let changes = tree.items(tree.root(), NodeKind::Assignments);
     let changes = changes.filter_map(|change| {
         let mut sides = tree.children(change);
         let (column, value) = (sides.next()?, sides.next()?);
@@ -105,8 +104,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     pub fn is_delete(&self) -> bool {
-        let tree = self.statement.tree;
-        matches!(tree.kind(tree.root()), NodeKind::Delete { .. })
+        matches!(self.statement.kind(), NodeKind::Delete { .. })
     }
 
     /// Servers assign from left to right, and the next value sees the one before: those that are asked for do not.
@@ -246,8 +244,7 @@ impl<'s, 'a> Change<'s, 'a> {
 
     /// Whether no two rows of a shard have the same values in these columns.
     pub fn is_told_apart_by(&self, columns: &[String]) -> bool {
-        let primary = self.used.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = self.used.sharding_columns();
         let mut identity = self.identity.iter();
         identity.all(|name| {
             let mut known = columns.iter().chain(deciding);
@@ -265,8 +262,7 @@ impl<'s, 'a> Change<'s, 'a> {
             node.map(|it| [b" ", &self.locks.text(statement, it)[..]].concat())
                 .unwrap_or_default()
         };
-        let order = tree.child(root, |it| it == NodeKind::OrderBy);
-        let mut sorts = order.into_iter().flat_map(|it| tree.children(it));
+        let mut sorts = tree.items(root, NodeKind::OrderBy);
         let is_number = |it: NodeId| tree.kind(tree.bare(it)) == NodeKind::Literal(Literal::Number);
         if sorts.any(|sort| tree.children(sort).any(is_number)) {
             return construct(
@@ -411,8 +407,7 @@ impl<'s, 'a> Change<'s, 'a> {
 
     /// Finds rows by what tells them apart.
     pub fn condition(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
-        let primary = self.used.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = self.used.sharding_columns();
         let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
         condition(&self.identity, deciding, &rows)
     }

@@ -1,13 +1,13 @@
 //! An UPDATE or DELETE as the client wrote it: for the one server that has all affected rows, or for each shard.
 
-use vt_sql::{Span, splice::qualified, syntax::NodeKind};
+use vt_sql::{splice::qualified, syntax::NodeKind};
 
 use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::follow_joins;
 use crate::sharding::select::target::Target;
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, changed};
 
 /// The servers that get the statement, each with the shards that it needs of the tables.
 pub enum InPlace<'s, 'a> {
@@ -17,11 +17,8 @@ pub enum InPlace<'s, 'a> {
 
 impl<'s, 'a> InPlace<'s, 'a> {
     /// None: the shards cannot run the statement independently.
-    pub fn of(
-        statement: &Statement<'_>,
-        all: &'s [RoutedTable<'a>],
-        changed: &[&RoutedTable<'_>],
-    ) -> Option<Self> {
+    pub fn of(statement: &Statement<'_>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
+        let changed = &Vec::from_iter(changed(statement, all));
         match one_server(all, changed) {
             Some(target) => Some(InPlace::One(target, all)),
             None => for_each_shard(statement, all, changed).map(InPlace::Each),
@@ -132,10 +129,8 @@ pub fn part(
         tree, sql, names, ..
     } = statement;
     let mut splices = target.splices(statement, all, None)?;
-    let targets = tree.child(tree.root(), |it| it == NodeKind::Targets);
-    for node in targets.into_iter().flat_map(|it| tree.children(it)) {
-        let parts = tree.children(node).map(|it| tree.span(it));
-        let Some(path) = parts.reduce(|first, last| Span::new(first.start, last.end)) else {
+    for node in tree.items(tree.root(), NodeKind::Targets) {
+        let Some(path) = tree.span_of_children(node) else {
             continue;
         };
         let name = tree.children(node).last().unwrap_or(node);

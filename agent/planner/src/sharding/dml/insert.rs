@@ -1,7 +1,6 @@
 //! An INSERT or REPLACE, and its text for a shard.
 
 use vt_sql::{
-    Span,
     splice::{Splices, qualified, quoted},
     syntax::{Function, NodeId, NodeKind},
 };
@@ -13,38 +12,39 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::{Part, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::table::{RoutedTable, path};
+use crate::sharding::table::{RoutedTable, changed, path};
 
 /// Rows go to servers in statements of about so many bytes at most: they take no longer ones.
 const BLOCK_BYTES: usize = 4 << 20;
 
-/// An INSERT into a table of a keyspace.
+/// An INSERT into a table of a sharded keyspace.
 pub struct Insert<'s, 'a> {
     pub statement: &'s Statement<'a>,
     pub all: &'s [RoutedTable<'a>],
     pub table: &'s RoutedTable<'a>,
+    pub vschema: &'a CompiledTable,
 }
 
 impl<'s, 'a> Insert<'s, 'a> {
-    pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Result<Self, Refusal> {
-        match all.iter().find(|it| statement.names.table(it.id).changes) {
-            Some(table) => Ok(Insert {
-                statement,
-                all,
-                table,
-            }),
-            None => construct("INSERT into a system table; insert only into tables of a keyspace"),
-        }
+    /// None: the table is of another kind.
+    pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
+        let table = changed(statement, all).next()?;
+        Some(Insert {
+            statement,
+            all,
+            table,
+            vschema: table.table?,
+        })
     }
 
     /// The shard of a table that lies in one.
     pub fn home(&self) -> Option<usize> {
         let first = self.table.shards.first().copied();
-        first.filter(|_| self.table.table.is_some_and(|it| it.pinned.is_some()))
+        first.filter(|_| self.vschema.pinned.is_some())
     }
 
     pub fn primary(&self) -> Result<&'a TableVindex, Refusal> {
-        match self.table.table.and_then(|it| it.primary()) {
+        match self.vschema.primary() {
             Some(primary) => Ok(primary),
             None => construct(format!(
                 "INSERT into {}, which has no primary vindex; add one with ALTER VSCHEMA ON table ADD VINDEX",
@@ -72,11 +72,7 @@ impl<'s, 'a> Insert<'s, 'a> {
     }
 
     pub fn ignores(&self) -> bool {
-        let tree = self.statement.tree;
-        matches!(
-            tree.kind(tree.root()),
-            NodeKind::Insert { ignore: true, .. }
-        )
+        matches!(self.statement.kind(), NodeKind::Insert { ignore: true, .. })
     }
 
     /// Whether a value that does not fit its column is an error.
@@ -134,8 +130,7 @@ impl<'s, 'a> Insert<'s, 'a> {
                 let list = [&b" ("[..], &list.join(&b", "[..]), b")"].concat();
                 splices.insert(tree.span(table).end, list);
             }
-            let spans = tree.children(values).map(|it| tree.span(it));
-            let bounds = spans.reduce(|first, last| Span::new(first.start, last.end));
+            let bounds = tree.span_of_children(values);
             if let (Some(bounds), Some(rows)) = (bounds, rows) {
                 splices.replace(bounds, rows.join(&b", "[..]));
             }
@@ -188,7 +183,7 @@ impl<'s, 'a> Insert<'s, 'a> {
     }
 
     /// ON DUPLICATE KEY UPDATE may set a key to that of the new row, which is meant for the same shard.
-    pub fn check_duplicates(&self, vschema: &CompiledTable) -> Result<(), Refusal> {
+    pub fn check_duplicates(&self) -> Result<(), Refusal> {
         let tree = self.statement.tree;
         let Some(changes) = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate) else {
             return Ok(());
@@ -203,19 +198,13 @@ impl<'s, 'a> Insert<'s, 'a> {
             };
             let column = sides.next().map(name).unwrap_or_default();
             // What leads to rows follows them; see `duplicate_key`.
-            let others = vschema.vindexes.iter().filter(|it| !it.is_owned);
+            let others = self.vschema.vindexes.iter().filter(|it| !it.is_owned);
             let mut keys = others.clone().flat_map(|it| &it.columns);
             let Some(key) = keys.find(|it| it.as_bytes().eq_ignore_ascii_case(&column)) else {
                 continue;
             };
             let is_new = |value: NodeId| {
-                let is_values = matches!(
-                    tree.kind(value),
-                    NodeKind::Call {
-                        function: Function::Values,
-                        ..
-                    }
-                );
+                let is_values = tree.function(value) == Some(Function::Values);
                 let is_values =
                     is_values && tree.children(value).nth(1).map(name) == Some(column.clone());
                 is_values || self.is_of_new_row(value, &column)

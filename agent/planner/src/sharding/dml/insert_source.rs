@@ -105,8 +105,7 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
     pub fn selected(self, place: usize) -> Option<SourceColumn<'s, 'a>> {
         let statement = self.insert.statement;
         let tree = statement.tree;
-        let list = tree.child(self.block.node, |it| it == NodeKind::SelectList);
-        let items: Vec<NodeId> = list.into_iter().flat_map(|it| tree.children(it)).collect();
+        let items: Vec<NodeId> = tree.items(self.block.node, NodeKind::SelectList).collect();
         let is_star = |it: &NodeId| tree.kind(*it) == NodeKind::Star;
         if !items.is_empty() && !items.iter().take(place + 1).any(is_star) {
             return self.column_at(value_of(tree, *items.get(place)?));

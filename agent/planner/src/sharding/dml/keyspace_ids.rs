@@ -2,7 +2,7 @@
 //! those that the table does not own.
 
 use vt_sql::{splice::quoted, value::Form};
-use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
 use super::insert::Insert;
 use super::insert_rows::{InsertRows, Value};
@@ -16,10 +16,9 @@ use crate::sharding::sql::literal::{Key, stored_literal};
 /// Where each row lies. All vindexes have to agree, for rows are looked for by any of them.
 pub fn of_rows(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    primary: &TableVindex,
     given: &InsertRows<'_>,
 ) -> Result<Vec<KeyspaceId>, Refusal> {
+    let primary = insert.primary()?;
     let ids: Vec<KeyspaceId> = match primary.vindex.lookup() {
         Some(_) => places(insert, primary, given)?,
         None => {
@@ -31,7 +30,8 @@ pub fn of_rows(
             ids.collect::<Result<_, _>>()?
         }
     };
-    for vindex in vschema.vindexes.iter().skip(1).filter(|it| !it.is_owned) {
+    let others = insert.vschema.vindexes.iter().skip(1);
+    for vindex in others.filter(|it| !it.is_owned) {
         if vindex.vindex.lookup().is_some() {
             verify(insert, vindex, given, &ids)?;
             continue;

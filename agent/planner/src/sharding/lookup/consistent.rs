@@ -64,10 +64,10 @@ fn with_lookup<T>(
     vindex: &str,
     then: impl FnOnce(&ConsistentLookup<'_, '_>) -> Result<Vec<T>, Refusal>,
 ) -> Result<Vec<T>, Refusal> {
-    if let Some(question) = unknown(statement) {
+    let all = stored(statement)?;
+    if let Some(question) = unknown(statement, &all) {
         return Err(statement.questions.learn(question));
     }
-    let all = stored(statement)?;
     let consistent = all.first().and_then(|used| {
         let mut vindexes = used.table?.vindexes.iter();
         ConsistentLookup::of(statement, used, vindexes.find(|it| it.name == vindex)?)

@@ -65,8 +65,8 @@ fn is_cut_into_clauses(statement: &Statement<'_>) -> bool {
 }
 
 /// Asks for the columns and views that the later passes take for granted.
-pub fn complete_catalog(statement: &Statement<'_>) -> PassResult {
-    match table::unknown(statement) {
+pub fn complete_catalog(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
+    match table::unknown(statement, all) {
         Some(question) => Err(statement.questions.learn(question)),
         None => Ok(Unchanged),
     }
@@ -83,8 +83,7 @@ pub fn checks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pas
 
 /// An INSERT without a table of a keyspace is refused later.
 pub fn no_tables<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
-    let kind = statement.tree.kind(statement.tree.root());
-    if all.is_empty() && !matches!(kind, NodeKind::Insert { .. }) {
+    if all.is_empty() && !statement.is_insert() {
         return planned(Route::Anywhere);
     }
     Ok(Unchanged)

@@ -20,7 +20,7 @@ use crate::sharding::select::columns::ColumnResolver;
 use crate::sharding::select::reduce::{is_spread, may_reduce};
 use crate::sharding::select::scan::shards_by_set;
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, changed};
 
 pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     if !is_spread(all) || matches!(all, [only] if shards_by_set(only).len() == 1) {
@@ -52,10 +52,7 @@ pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal>
 /// Whether it is a write whose shards have to agree on the time: for NOW(), a stored function, a column's default, or a trigger of a
 /// reference table.
 pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
-    let mut changed = all
-        .iter()
-        .filter(|it| statement.names.table(it.id).changes)
-        .peekable();
+    let mut changed = changed(statement, all).peekable();
     let has_clock = |it: &Column| it.is_updated || it.default_expression.is_some();
     changed.peek().is_some()
         && (changed.any(|it| it.is_copied || it.columns(statement).iter().any(has_clock))
@@ -110,13 +107,7 @@ fn with_values(
 /// The form of the value, if the node calls a function for the time at which the statement began.
 fn clock(statement: &Statement<'_>, node: NodeId) -> Option<Form> {
     let tree = statement.tree;
-    if !matches!(
-        tree.kind(node),
-        NodeKind::Call {
-            function: Function::Other,
-            ..
-        }
-    ) {
+    if tree.function(node) != Some(Function::Other) {
         return None;
     }
     let text = statement.text(node).to_ascii_uppercase();
@@ -187,13 +178,8 @@ fn extreme(
         });
     let mut tables = names.tables.iter().filter(|it| is_inside(it.node));
     let call = value_of(tree, item);
-    if !matches!(
-        tree.kind(call),
-        NodeKind::Call {
-            function: Function::Min | Function::Max,
-            ..
-        }
-    ) || !tree.children(select).all(is_plain)
+    if !matches!(tree.function(call), Some(Function::Min | Function::Max))
+        || !tree.children(select).all(is_plain)
         || !is_closed
         || !tables.all(|it| matches!(it.source, Source::Stored { .. }))
         || !is_repeatable_with_subqueries(tree, sql, subquery)

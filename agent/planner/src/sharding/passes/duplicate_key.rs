@@ -14,7 +14,7 @@ use vt_sql::{
     unquote,
     value::string,
 };
-use vt_vschema::{CompiledTable, vindex::Destination};
+use vt_vschema::vindex::Destination;
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
@@ -59,37 +59,31 @@ fn kind(insert: &Insert<'_, '_>) -> Kind {
 /// Whether the shard of a new row cannot see to it alone.
 pub fn may_be_elsewhere(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
     given: Option<&InsertRows<'_>>,
 ) -> Result<bool, Refusal> {
     let kind = kind(insert);
-    if kind == Kind::Fails || vschema.owned_lookups().next().is_some() {
+    if kind == Kind::Fails || insert.vschema.owned_lookups().next().is_some() {
         return Ok(kind != Kind::Fails);
     }
     if insert.table.keyspace.shards.len() < 2 {
         return Ok(false);
     }
     if kind != Kind::Takes {
-        let primary = vschema.primary();
+        let primary = insert.vschema.primary();
         return primary.map_or(Ok(false), |it| {
             explicit_ids::are_elsewhere(insert, it, given)
         });
     }
     let keys = table::keys(insert.statement, insert.table)?;
-    let deciding = vschema.primary().map(|it| &it.columns[..]);
-    let mut deciding = deciding.unwrap_or_default().iter();
+    let mut deciding = insert.table.sharding_columns().iter();
     Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
 }
 
 /// Decides whether the planner has to look for conflicts. If so, it leaves one row whose unique keys are literals.
-pub fn unique_keys(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     insert.primary()?;
-    insert.check_duplicates(vschema)?;
-    if !may_be_elsewhere(insert, vschema, Some(given))? {
+    insert.check_duplicates()?;
+    if !may_be_elsewhere(insert, Some(given))? {
         return Ok(Unchanged);
     }
     if given.rows.len() > 1 {
@@ -100,7 +94,7 @@ pub fn unique_keys(
         return planned(Route::Steps(rows.collect()));
     }
     given.duplicates = Duplicates::Unknown;
-    let keys = keys(insert, vschema)?;
+    let keys = keys(insert)?;
     let computed = given.computed(insert.statement, |name| {
         let mut columns = keys.iter().flatten();
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
@@ -110,20 +104,16 @@ pub fn unique_keys(
 
 /// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
 /// connection, where no server sees the deadlock.
-pub fn lock_lookups(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn lock_lookups(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if given.duplicates != Duplicates::Unknown {
         return Ok(Unchanged);
     }
-    for (vindex, lookup) in vschema.owned_lookups() {
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
         let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
             .filter(|_| lookup.is_unique);
-        if let (Some(consistent), Some(primary)) = (consistent, vschema.primary())
+        if let Some(consistent) = consistent
             && let Some(values) = values(insert, given, &vindex.columns)?
-            && let Ok([id]) = keyspace_ids::of_rows(insert, vschema, primary, given).as_deref()
+            && let Ok([id]) = keyspace_ids::of_rows(insert, given).as_deref()
         {
             consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
         }
@@ -132,18 +122,14 @@ pub fn lock_lookups(
 }
 
 /// Finds the rows that conflict with the new one. Leaves the statement unchanged if it can go to the new row's shard.
-pub fn conflicts(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if given.duplicates != Duplicates::Unknown {
         return Ok(Unchanged);
     }
     let statement = insert.statement;
     let is_optimistic =
-        statement.catalog.repeats_upserts() && vschema.owned_lookups().next().is_some();
-    let conflicts = Conflicts::of(insert, given, &keys(insert, vschema)?, is_optimistic)?;
+        statement.catalog.repeats_upserts() && insert.vschema.owned_lookups().next().is_some();
+    let conflicts = Conflicts::of(insert, given, &keys(insert)?, is_optimistic)?;
     let Some(first) = &conflicts.first else {
         given.duplicates = if is_optimistic {
             Duplicates::NoneSoFar
@@ -162,23 +148,22 @@ pub fn conflicts(
             let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
             planned(Route::Steps(steps.into()))
         }
-        Kind::Updates(changes) => update_conflict(insert, vschema, given, &conflicts, changes),
+        Kind::Updates(changes) => update_conflict(insert, given, &conflicts, changes),
     }
 }
 
 /// ON DUPLICATE KEY UPDATE with a row in the way.
 fn update_conflict(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
     given: &mut InsertRows<'_>,
     conflicts: &Conflicts<'_>,
     changes: NodeId,
 ) -> PassResult {
-    let ids = keyspace_ids::of_rows(insert, vschema, insert.primary()?, given)?;
+    let ids = keyspace_ids::of_rows(insert, given)?;
     let place = |id| owners(insert.table, Destination::One(id));
     let new = ids.into_iter().next().map(place);
     let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
-    if is_here && conflicts.is_by_own_key && !sets_lookups(insert, vschema, changes) {
+    if is_here && conflicts.is_by_own_key && !sets_lookups(insert, changes) {
         // The server does the rest, and nothing new is to be led to.
         given.duplicates = Duplicates::UpdatedInShard;
         return Ok(Unchanged);
@@ -201,18 +186,15 @@ fn alone(insert: &Insert<'_, '_>, row: NodeId) -> Vec<u8> {
     let statement = insert.statement;
     let tree = statement.tree;
     let values = tree.child(tree.root(), |it| it == NodeKind::Values);
-    let rows = values.into_iter().flat_map(|it| tree.children(it));
-    let bounds = rows.map(|it| tree.span(it));
-    let bounds = bounds.reduce(|first, last| Span::new(first.start, last.end));
     let mut splices = Splices::default();
-    if let Some(bounds) = bounds {
+    if let Some(bounds) = values.and_then(|it| tree.span_of_children(it)) {
         splices.replace(bounds, statement.text(row));
     }
     splices.apply(statement.sql).bytes
 }
 
 /// The columns of each unique key, those of lookup vindexes included.
-fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<String>>, Refusal> {
+fn keys(insert: &Insert<'_, '_>) -> Result<Vec<Vec<String>>, Refusal> {
     let known = table::keys(insert.statement, insert.table)?;
     if let Some(key) = known.unique.iter().find(|it| !it.is_plain) {
         return construct(format!(
@@ -222,7 +204,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
         ));
     }
     let mut keys: Vec<Vec<String>> = known.unique.iter().map(|it| it.columns.clone()).collect();
-    for (vindex, lookup) in vschema.owned_lookups() {
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
         let is_known = known.unique.iter().any(|key| {
             let mut columns = vindex.columns.iter();
             key.columns.len() == vindex.columns.len() && columns.all(|it| key.has(it))
@@ -236,9 +218,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
 
 /// Whether the INSERT would notice a row with this key that another session stores meanwhile, in whatever shard.
 fn is_guarded(insert: &Insert<'_, '_>, key: &[String], values: &[Vec<u8>]) -> bool {
-    let (Some(vschema), statement) = (insert.table.table, insert.statement) else {
-        return false;
-    };
+    let (statement, vschema) = (insert.statement, insert.vschema);
     let place = |column: &str| key.iter().position(|it| it.eq_ignore_ascii_case(column));
     let lookups = vschema
         .owned_lookups()
@@ -339,8 +319,7 @@ impl<'a> Conflicts<'a> {
     }
 
     fn condition(&self, insert: &Insert<'_, '_>) -> Vec<u8> {
-        let primary = insert.table.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = insert.table.sharding_columns();
         identity::condition(&self.identity, deciding, &self.rows)
     }
 }
@@ -449,7 +428,7 @@ fn trial(
 }
 
 /// Whether the update changes what leads to the row.
-fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeId) -> bool {
+fn sets_lookups(insert: &Insert<'_, '_>, changes: NodeId) -> bool {
     let statement = insert.statement;
     let tree = statement.tree;
     let mut assigned = tree.children(changes).filter_map(|change| {
@@ -458,7 +437,8 @@ fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeI
         Some(name.name_of(statement.sql))
     });
     assigned.any(|name| {
-        let mut columns = vschema
+        let mut columns = insert
+            .vschema
             .owned_lookups()
             .flat_map(|(vindex, _)| &vindex.columns);
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(&name))
@@ -518,9 +498,7 @@ fn update(
         };
         splices.replace(tree.span(node), value);
     }
-    let spans = tree.children(changes).map(|it| tree.span(it));
-    let bounds = spans.reduce(|first, last| Span::new(first.start, last.end));
-    let bounds = bounds.unwrap_or(tree.span(changes));
+    let bounds = tree.span_of_children(changes).unwrap_or(tree.span(changes));
     splices.replace(Span::new(0, bounds.start), "");
     splices.replace(Span::new(bounds.end, statement.sql.len()), "");
     let table = qualified(insert.table.keyspace.name, &insert.table.name);

@@ -14,19 +14,15 @@ use crate::sharding::dml::in_place::InPlace;
 use crate::sharding::dml::locks::{Locks, may_lock_every_block};
 use crate::sharding::plan::Answer;
 use crate::sharding::sql::clauses::{aggregates_rows, has_subquery};
-use crate::sharding::table::{RoutedTable, keys};
+use crate::sharding::table::{RoutedTable, keys, only_changed};
 
 /// Leaves the statement unchanged if it needs another plan, which has none of this one's limits.
-pub fn run(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let ([table], tree) = (changed, statement.tree) else {
+pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let (Some(table), tree) = (only_changed(statement, all), statement.tree) else {
         return Ok(Unchanged);
     };
     // A join or a LIMIT that shards cannot run independently is left to `by_key`.
-    let gains = has_subquery(tree, tree.root()) || InPlace::of(statement, all, changed).is_some();
+    let gains = has_subquery(tree, tree.root()) || InPlace::of(statement, all).is_some();
     if !gains
         || statement.catalog.has_safe_updates()
         || !means_the_same_as_select(statement, all, table)

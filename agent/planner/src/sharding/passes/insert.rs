@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use vt_sql::{splice::Splices, syntax::NodeKind};
-use vt_vschema::{CompiledTable, TableKind, vindex::Destination};
+use vt_vschema::{TableKind, vindex::Destination};
 
 use super::lookup_writes;
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
@@ -12,14 +12,15 @@ use crate::sharding::dml::insert::{Insert, with_steps};
 use crate::sharding::dml::insert_rows::{Duplicates, InsertRows, Row};
 use crate::sharding::dml::{computed_values, keyspace_ids};
 use crate::sharding::plan::Route;
-use crate::sharding::refusal::Refusal;
-use crate::sharding::table::owners;
+use crate::sharding::refusal::{Refusal, construct};
+use crate::sharding::select::target::Target;
+use crate::sharding::table::{RoutedTable, changed, owners};
 
 pub fn column_list(statement: &Statement<'_>) -> PassResult {
-    match statement.tree.kind(statement.tree.root()) {
-        NodeKind::Insert { .. } => rewritten(with_empty_list(statement)),
-        _ => Ok(Unchanged),
+    if !statement.is_insert() {
+        return Ok(Unchanged);
     }
+    rewritten(with_empty_list(statement))
 }
 
 /// `INSERT INTO t VALUES ()` and `INSERT INTO t () VALUES (1)` as `INSERT INTO t () VALUES ()` and `INSERT INTO t VALUES (1)`: a missing
@@ -38,14 +39,25 @@ fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
     Some(splices.apply(statement.sql).bytes)
 }
 
-/// Plans an INSERT into an unsharded keyspace, or into a table that the catalog does not know.
-pub fn unsharded(insert: &Insert<'_, '_>) -> PassResult {
-    let table = insert.table;
-    let Some(vschema) = table.table else {
-        return planned(insert.whole(0)?);
-    };
+pub fn unsharded(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
+    if !statement.is_insert() {
+        return Ok(Unchanged);
+    }
+    match changed(statement, all).next() {
+        None => construct("INSERT into a system table; insert only into tables of a keyspace"),
+        Some(table) if table.table.is_some() => Ok(Unchanged),
+        Some(table) => {
+            let target = Target::at(&table.keyspace, 0);
+            planned(Route::One(target.part(statement, all, Some(0))?))
+        }
+    }
+}
+
+/// Refuses an INSERT into a table without columns, unless it may be a temporary one or is written at its source.
+pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
+    let (table, kind) = (insert.table, &insert.vschema.kind);
     if !table.columns(insert.statement).is_empty()
-        || matches!(vschema.kind, TableKind::Reference { source: Some(_) })
+        || matches!(kind, TableKind::Reference { source: Some(_) })
     {
         return Ok(Unchanged);
     }
@@ -61,11 +73,7 @@ pub fn unsharded(insert: &Insert<'_, '_>) -> PassResult {
 
 /// Plans an INSERT into a table that lies in one shard, unless the rows of its query need numbers of a sequence first.
 pub fn pinned(insert: &Insert<'_, '_>) -> PassResult {
-    let has_sequence = insert
-        .table
-        .table
-        .is_some_and(|it| it.auto_increment.is_some());
-    let needs_numbers = has_sequence && insert.query().is_some();
+    let needs_numbers = insert.vschema.auto_increment.is_some() && insert.query().is_some();
     match insert.home() {
         Some(shard) if !insert.table.is_copied && !needs_numbers => planned(insert.whole(shard)?),
         _ => Ok(Unchanged),
@@ -73,31 +81,22 @@ pub fn pinned(insert: &Insert<'_, '_>) -> PassResult {
 }
 
 /// Replaces the expressions in vindex columns by their values.
-pub fn vindex_values(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn vindex_values(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     let computed = given.computed(insert.statement, |column| {
-        let mut columns = vschema.vindexes.iter().flat_map(|it| &it.columns);
+        let mut columns = insert.vschema.vindexes.iter().flat_map(|it| &it.columns);
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(column))
     });
     rewritten(computed_values::with_literals(insert, given, &computed)?)
 }
 
 /// The last pass for an INSERT. Subqueries are computed first if the rows go to several shards.
-pub fn by_rows(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn by_rows(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     let tree = insert.statement.tree;
-    let primary = insert.primary()?;
-    let ids = keyspace_ids::of_rows(insert, vschema, primary, given)?;
+    let ids = keyspace_ids::of_rows(insert, given)?;
     let mut by_shard: BTreeMap<usize, Vec<&Row>> = BTreeMap::new();
     for (row, id) in given.rows.iter().zip(&ids) {
         let [shard] = owners(insert.table, Destination::One(id.clone()))[..] else {
-            return Err(Refusal::NoKey(primary.columns.join(", ")));
+            return Err(Refusal::NoKey(insert.primary()?.columns.join(", ")));
         };
         by_shard.entry(shard).or_default().push(row);
     }
@@ -118,7 +117,7 @@ pub fn by_rows(
     }
     let lookups = match given.duplicates {
         Duplicates::UpdatedInShard => Vec::new(),
-        _ => lookup_writes::inserted(insert, vschema, given, &ids)?,
+        _ => lookup_writes::inserted(insert, given, &ids)?,
     };
     let route = with_steps(lookups, parts);
     if given.duplicates != Duplicates::NoneSoFar {

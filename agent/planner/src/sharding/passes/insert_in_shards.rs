@@ -19,10 +19,10 @@ use crate::sharding::table::{self, RoutedTable};
 
 /// Leaves the statement unchanged if rows may belong into another shard, or need something from the router.
 pub fn run(insert: &Insert<'_, '_>) -> PassResult {
-    let Some(vschema) = insert.table.table.filter(|_| insert.spreads_query()) else {
+    if !insert.spreads_query() {
         return Ok(Unchanged);
-    };
-    let (Some(source), [primary]) = (SourceQuery::of(insert), &vschema.vindexes[..]) else {
+    }
+    let (Some(source), [primary]) = (SourceQuery::of(insert), &insert.vschema.vindexes[..]) else {
         return Ok(Unchanged);
     };
     let Some(keys) = copied_keys(source, primary) else {
@@ -48,8 +48,8 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     let Some(unit) = unit(source) else {
         return Ok(Unchanged);
     };
-    if insert.check_duplicates(vschema).is_err()
-        || may_be_elsewhere(insert, vschema, None)?
+    if insert.check_duplicates().is_err()
+        || may_be_elsewhere(insert, None)?
         || may_need_numbers(source, primary)?
     {
         return Ok(Unchanged);

@@ -149,6 +149,7 @@ fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
         statement,
         all,
         table,
+        ..
     } = insert;
     let tree = statement.tree;
     let has = |is_it: fn(NodeKind) -> bool| tree.child(query, is_it).is_some();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use vt_sql::syntax::NodeKind;
-use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
 use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
 use crate::sharding::context::Statement;
@@ -18,18 +18,17 @@ use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
 use crate::sharding::plan::{Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, only_changed};
 
 /// What leads to new rows.
 pub fn inserted(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
     given: &InsertRows<'_>,
     ids: &[KeyspaceId],
 ) -> Result<Vec<Step>, Refusal> {
     let statement = insert.statement;
     let mut steps = Vec::new();
-    for (vindex, lookup) in vschema.owned_lookups() {
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
         let mut entries = Vec::new();
         for (row, id) in given.rows.iter().zip(ids) {
             let values = vindex.columns.iter().map(|column| {
@@ -58,10 +57,7 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
         let mut assigned = assigned.iter();
         assigned.any(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()))
     };
-    let is_delete = matches!(
-        statement.tree.kind(statement.tree.root()),
-        NodeKind::Delete { .. }
-    );
+    let is_delete = matches!(statement.kind(), NodeKind::Delete { .. });
     let Some(vschema) = used.table else {
         return false;
     };
@@ -74,20 +70,15 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
 }
 
 /// UPDATE or DELETE of a table that owns lookup vindexes.
-pub fn run(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let used = match changed {
-        [used] if is_affected(statement, used) => used,
+pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let used = match only_changed(statement, all) {
+        Some(used) if is_affected(statement, used) => used,
         _ => return Ok(Unchanged),
     };
     let Some(vschema) = used.table else {
         return construct("a lookup vindex on a table that is not sharded");
     };
-    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } =
-        statement.tree.kind(statement.tree.root())
+    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } = statement.kind()
     {
         // What leads to a row would change, and the row perhaps not.
         return construct(format!(

@@ -17,18 +17,14 @@ use crate::sharding::dml::by_key::{Change, MatchedRow};
 use crate::sharding::plan::{Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
-use crate::sharding::table::{RoutedTable, owners};
+use crate::sharding::table::{RoutedTable, only_changed, owners};
 
 /// Rows in one INSERT.
 const ROWS_PER_STATEMENT: usize = 1_000;
 
-pub fn run(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let used = match changed {
-        [used] if sets_key(statement, used)? => used,
+pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let used = match only_changed(statement, all) {
+        Some(used) if sets_key(statement, used)? => used,
         _ => return Ok(Unchanged),
     };
     let change = Change::of(statement, all, used, &|_| true)?;
@@ -70,20 +66,15 @@ pub fn run(
 
 /// Refuses to move rows where a DELETE and an INSERT would not act as the UPDATE does.
 fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), Refusal> {
-    let tree = statement.tree;
     let name = String::from_utf8_lossy(&used.name);
-    let primary = used.table.and_then(|it| it.primary());
-    let primary = primary.map(|it| &it.columns[..]).unwrap_or_default();
+    let primary = used.sharding_columns();
     if table::keys(statement, used)?.is_referenced {
         return construct(format!(
             "an UPDATE of {} that would move rows of {name} to other shards, because foreign keys refer to that table; delete the rows and their child rows, and insert them again",
             primary.join(", ")
         ));
     }
-    if matches!(
-        tree.kind(tree.root()),
-        NodeKind::Update { ignore: true, .. }
-    ) {
+    if matches!(statement.kind(), NodeKind::Update { ignore: true, .. }) {
         return construct(format!(
             "an UPDATE IGNORE of {} that would move rows of {name} to other shards; remove IGNORE",
             primary.join(", ")

@@ -1,6 +1,6 @@
 //! What a pass is given, and what it answers.
 
-use vt_vschema::CompiledTable;
+use vt_sql::syntax::NodeKind;
 
 use crate::sharding::context::Statement;
 use crate::sharding::dml::insert::Insert;
@@ -41,12 +41,25 @@ pub enum PassFunction {
     /// Every statement, with its tables.
     Tables(OfTables),
     Query(OfTables),
-    /// INSERT and REPLACE.
+    /// INSERT and REPLACE into a sharded keyspace.
     Insert(fn(&Insert<'_, '_>) -> PassResult),
-    /// Those with VALUES or SET, into a table of a sharded keyspace.
-    Values(fn(&Insert<'_, '_>, &CompiledTable, &mut InsertRows<'_>) -> PassResult),
-    /// UPDATE and DELETE, with all tables and then those that change.
-    Change(fn(&Statement<'_>, &[RoutedTable<'_>], &[&RoutedTable<'_>]) -> PassResult),
+    /// Those with VALUES or SET.
+    Values(fn(&Insert<'_, '_>, &mut InsertRows<'_>) -> PassResult),
+    /// UPDATE and DELETE.
+    Change(fn(&Statement<'_>, &[RoutedTable<'_>]) -> PassResult),
+}
+
+impl PassFunction {
+    pub fn applies_to(&self, statement: NodeKind) -> bool {
+        match self {
+            Self::Text(_) | Self::Tables(_) => true,
+            Self::Query(_) => matches!(statement, NodeKind::Query),
+            Self::Insert(_) | Self::Values(_) => matches!(statement, NodeKind::Insert { .. }),
+            Self::Change(_) => {
+                matches!(statement, NodeKind::Update { .. } | NodeKind::Delete { .. })
+            }
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -20,17 +20,13 @@ use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::rename::{Rename, renamed};
-use crate::sharding::table::{RoutedTable, stored};
+use crate::sharding::table::{RoutedTable, changed};
 
 pub fn insert_at_source(insert: &Insert<'_, '_>) -> PassResult {
     at_source(insert.statement, insert.table)
 }
 
-pub fn defaults(
-    insert: &Insert<'_, '_>,
-    _: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn defaults(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if !insert.table.is_copied {
         return Ok(Unchanged);
     }
@@ -38,11 +34,7 @@ pub fn defaults(
 }
 
 /// Replaces all expressions in the rows by their values.
-pub fn values(
-    insert: &Insert<'_, '_>,
-    _: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn values(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if !insert.table.is_copied {
         return Ok(Unchanged);
     }
@@ -63,11 +55,7 @@ pub fn values(
     rewritten(computed_values::with_literals(insert, given, &computed)?)
 }
 
-pub fn insert_in_copies(
-    insert: &Insert<'_, '_>,
-    _: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn insert_in_copies(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     if !insert.table.is_copied {
         return Ok(Unchanged);
     }
@@ -108,15 +96,11 @@ fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Opti
     })
 }
 
-pub fn change_at_source(
-    statement: &Statement<'_>,
-    _: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let Some(copied) = changed.iter().find(|it| it.is_copied) else {
+pub fn change_at_source(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let Some(copied) = changed(statement, all).find(|it| it.is_copied) else {
         return Ok(Unchanged);
     };
-    if changed.len() > 1 {
+    if changed(statement, all).count() > 1 {
         return construct(format!(
             "one UPDATE or DELETE of both the reference table {} and another table; use one statement for each table",
             String::from_utf8_lossy(&copied.name)
@@ -126,12 +110,8 @@ pub fn change_at_source(
 }
 
 /// If the copies might compute different rows or values, finds them once and changes them by key.
-pub fn by_key(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let Some(copied) = changed.iter().find(|it| it.is_copied) else {
+pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let Some(copied) = changed(statement, all).find(|it| it.is_copied) else {
         return Ok(Unchanged);
     };
     let tree = statement.tree;
@@ -154,12 +134,8 @@ pub fn by_key(
     nested_writes(statement, Vec::new(), change.by_key(&rows)?, Vec::new())
 }
 
-pub fn change_in_copies(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    let copied = changed.iter().find(|it| it.is_copied);
+pub fn change_in_copies(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let copied = changed(statement, all).find(|it| it.is_copied);
     copied.map_or(Ok(Unchanged), |it| each(statement, all, it))
 }
 
@@ -217,13 +193,13 @@ fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult 
 }
 
 /// Puts sources in the place of the copies that the statement reads.
-pub fn sources(statement: &Statement<'_>) -> PassResult {
+pub fn sources(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> PassResult {
     let mut renames = Vec::new();
-    for used in stored(statement).unwrap_or_default() {
-        let Some(found) = used.table.and_then(|it| source(it, &used)) else {
+    for used in all {
+        let Some(found) = used.table.and_then(|it| source(it, used)) else {
             continue;
         };
-        let rename = rename(&used, found);
+        let rename = rename(used, found);
         let home = statement.catalog.keyspace(Some(rename.keyspace.as_bytes()));
         let there = home.and_then(|it| it.vschema?.table(rename.table.as_bytes()));
         let is_chain =

@@ -5,7 +5,7 @@ use vt_sql::{
     string_value,
     syntax::{Function, Literal, NodeId, NodeKind, names::Source},
 };
-use vt_vschema::{CompiledTable, TableKind};
+use vt_vschema::TableKind;
 
 use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
@@ -19,7 +19,7 @@ use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::plan::{NewIds, Part, Question, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, is_literal};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, changed};
 
 /// What a row of an INSERT says about its id.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,11 +33,7 @@ enum Id {
 }
 
 /// Rewrites an INSERT whose ids are missing or computed, until all rows have literals.
-pub fn fill_ids(
-    insert: &Insert<'_, '_>,
-    _: &CompiledTable,
-    given: &mut InsertRows<'_>,
-) -> PassResult {
+pub fn fill_ids(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
     let statement = insert.statement;
     let Some((sequence, column)) = insert.table.sequence(statement) else {
         return Ok(Unchanged);
@@ -157,25 +153,16 @@ fn updates_id(insert: &Insert<'_, '_>, column: &str) -> bool {
             let [target, value] = tree.children(change).collect::<Vec<_>>()[..] else {
                 return false;
             };
-            let is_copied = matches!(
-                tree.kind(value),
-                NodeKind::Call {
-                    function: Function::Values,
-                    ..
-                }
-            ) && tree.children(value).last().is_some_and(is_it);
+            let is_copied = tree.function(value) == Some(Function::Values)
+                && tree.children(value).last().is_some_and(is_it);
             is_it(target)
                 && !(is_copied || is_it(value) || keeps_value(statement, column.as_bytes(), value))
         })
 }
 
 /// For an UPDATE: has the sequence follow the ids that it sets.
-pub fn follow_update(
-    statement: &Statement<'_>,
-    _: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    for table in changed {
+pub fn follow_update(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    for table in changed(statement, all) {
         let Some((_, column)) = table.sequence(statement) else {
             continue;
         };

@@ -265,8 +265,7 @@ impl<'a> Queue<'_, 'a> {
             splices.replace(tree.span(hint), Vec::new());
         }
         splices.insert(tree.span(node).end, " FORCE INDEX (PRIMARY)");
-        let primary = self.table.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = self.table.sharding_columns();
         let condition = match keys {
             [] => b"FALSE".to_vec(),
             keys => identity::condition(&self.identity, deciding, keys),

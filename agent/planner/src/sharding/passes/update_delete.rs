@@ -14,53 +14,38 @@ use crate::sharding::dml::column_values::keeps_value;
 use crate::sharding::dml::in_place::InPlace;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::Key;
-use crate::sharding::table::{RoutedTable, facts};
+use crate::sharding::table::{RoutedTable, changed, facts};
 
 /// If one of several changed tables has rows to move or lookups to maintain, each table gets statements of its own.
-pub fn several_tables(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
+pub fn several_tables(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let mut is_followed = false;
-    for table in changed.iter().filter(|_| changed.len() > 1) {
+    let are_several = changed(statement, all).count() > 1;
+    for table in changed(statement, all).filter(|_| are_several) {
         is_followed |= sets_key(statement, table)? || lookup_writes::is_affected(statement, table);
     }
     if !is_followed {
         return Ok(Unchanged);
     }
-    by_key(statement, all, changed)
+    by_key(statement, all)
 }
 
 /// Plans a statement whose servers need no rows of other shards.
-pub fn local(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    match InPlace::of(statement, all, changed) {
+pub fn local(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    match InPlace::of(statement, all) {
         Some(servers) if !servers.reads_other_shards() => planned(servers.route(statement)?),
         _ => Ok(Unchanged),
     }
 }
 
 /// Plans one whose servers read other shards, as unions or as fetched rows.
-pub fn with_unions(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
-    InPlace::of(statement, all, changed).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
+pub fn with_unions(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    InPlace::of(statement, all).map_or(Ok(Unchanged), |it| planned(it.route(statement)?))
 }
 
 /// The last pass for UPDATE and DELETE: finds the rows of all tables, and then changes them by key.
-pub fn by_key(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> PassResult {
+pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     let mut found = Vec::new();
-    for used in changed {
+    for used in changed(statement, all) {
         let change = Change::of(statement, all, used, &|_| false)?;
         let rows = change.rows(&[])?;
         found.push((change, rows));
@@ -90,7 +75,7 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
             table.alias.unwrap_or(name).name_of(sql),
         ))
     };
-    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    let is_insert = statement.is_insert();
     if is_insert
         && tree
             .child(tree.root(), |it| it == NodeKind::Query)

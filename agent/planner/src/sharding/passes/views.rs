@@ -113,13 +113,7 @@ fn carry_order(
     let tree = statement.tree;
     let Some(block) = outermost_block(statement).filter(|it| {
         it.tables == [table.id]
-            && matches!(
-                tree.kind(it.node),
-                NodeKind::Select {
-                    distinct: false,
-                    ..
-                }
-            )
+            && tree.is_distinct(it.node) == Some(false)
             && tree.child(it.node, |it| it == NodeKind::Into).is_none()
             && !combines_rows(statement, it)
             && tree.child(it.query, |it| it == NodeKind::OrderBy).is_none()
@@ -199,13 +193,8 @@ impl Updatable {
         let (block, [table]) = (outermost_block(query)?, &query.names.tables[..]) else {
             return None;
         };
-        let is_plain = matches!(
-            tree.kind(block.node),
-            NodeKind::Select {
-                distinct: false,
-                ..
-            }
-        ) && matches!(table.source, Source::Stored { .. })
+        let is_plain = tree.is_distinct(block.node) == Some(false)
+            && matches!(table.source, Source::Stored { .. })
             && tree
                 .child(block.query, |it| matches!(it, NodeKind::Limit { .. }))
                 .is_none()
@@ -246,7 +235,7 @@ fn obstacle(
     let child = |kind| tree.child(tree.root(), |it| it == kind);
     let is_joined = names.block(names.table(table.id).block).tables.len() > 1
         || child(NodeKind::Targets).is_some();
-    let is_insert = matches!(tree.kind(tree.root()), NodeKind::Insert { .. });
+    let is_insert = statement.is_insert();
     let assigned = child(NodeKind::Assignments)
         .into_iter()
         .flat_map(|it| tree.children(it));

@@ -171,8 +171,7 @@ fn outputs(
     let Source::Query { definition, .. } = names.table(table).source else {
         return None;
     };
-    let renamed = tree.child(definition, |it| it == NodeKind::Columns);
-    let renamed = renamed.into_iter().flat_map(|it| tree.children(it));
+    let renamed = tree.items(definition, NodeKind::Columns);
     for (output, name) in outputs.iter_mut().zip(renamed) {
         output.name = Some(name_of(name));
     }

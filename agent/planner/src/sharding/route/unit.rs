@@ -189,10 +189,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
             _ => is_key(value_of(tree, item)),
         };
         let rows = self.joined_rows(block)?;
-        let is_distinct = matches!(
-            tree.kind(block.node),
-            NodeKind::Select { distinct: true, .. }
-        );
+        let is_distinct = tree.is_distinct(block.node) == Some(true);
         let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
         let is_whole = match rows {
             // Each shard might number equal rows differently.

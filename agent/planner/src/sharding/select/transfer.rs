@@ -23,7 +23,7 @@ const CHARACTER_LENGTH_MAX: usize = 4;
 
 /// The select list that reads a row.
 pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
-    let is_query = statement.tree.kind(statement.tree.root()) == NodeKind::Query;
+    let is_query = statement.kind() == NodeKind::Query;
     let list = columns.iter().map(|column| {
         let form = match form(column) {
             // A query shows the local time, which is the same in both hours that have it.

@@ -133,8 +133,7 @@ fn first_rows(
     let limit = tree.child(block.query, |it| matches!(it, NodeKind::Limit { .. }))?;
     let count = rows_needed(statement, limit)?;
     let mut text = Vec::new();
-    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
-    for sort in order.into_iter().flat_map(|it| tree.children(it)) {
+    for sort in tree.items(block.query, NodeKind::OrderBy) {
         let NodeKind::Sort { descending } = tree.kind(sort) else {
             return None;
         };

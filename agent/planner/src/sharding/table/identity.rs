@@ -24,8 +24,7 @@ pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<
         ));
     };
     let mut columns = primary.columns.clone();
-    let deciding = used.table.and_then(|it| it.primary());
-    let deciding = deciding.into_iter().flat_map(|it| &it.columns);
+    let deciding = used.sharding_columns().iter();
     columns.extend(deciding.filter(|it| !primary.has(it)).cloned());
     Ok(columns)
 }

@@ -143,15 +143,7 @@ impl Pushdown<'_, '_> {
         use Function::{GroupConcat, OtherAggregate};
         let tree = self.statement.tree;
         let mut own = own_nodes(tree, self.block).into_iter();
-        own.any(|it| {
-            matches!(
-                tree.kind(it),
-                NodeKind::Call {
-                    function: GroupConcat | OtherAggregate,
-                    ..
-                }
-            )
-        })
+        own.any(|it| matches!(tree.function(it), Some(GroupConcat | OtherAggregate)))
     }
 
     /// A column of a single row, or one that is the same in all rows of a group. Whether it is, the shards' servers say.

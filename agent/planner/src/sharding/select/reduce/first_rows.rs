@@ -82,10 +82,7 @@ impl<'a> FirstRows<'a> {
             .unique
             .iter()
             .any(|it| it.is_plain && it.columns.iter().all(is_sorted));
-        let is_distinct = matches!(
-            tree.kind(block.node),
-            NodeKind::Select { distinct: true, .. }
-        );
+        let is_distinct = tree.is_distinct(block.node) == Some(true);
         let can_sort = |it: &&Column| it.is_visible && merge_sort::is_sorted_in_full(it);
         if has_ties && (is_distinct || !key.iter().all(can_sort) || has_version_comment(statement))
         {
@@ -245,17 +242,12 @@ fn order_of<'a>(
     block: &Block,
 ) -> Option<Vec<(&'a Column, bool)>> {
     let tree = statement.tree;
-    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
-    let sorts = order
-        .into_iter()
-        .flat_map(|it| tree.children(it))
-        .map(|sort| {
-            let (owner, column) =
-                ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
-            let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
-            (owner == table.id && merge_sort::is_sorted_in_full(column))
-                .then_some((column, descends))
-        });
+    let sorts = tree.items(block.query, NodeKind::OrderBy).map(|sort| {
+        let (owner, column) =
+            ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
+        let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
+        (owner == table.id && merge_sort::is_sorted_in_full(column)).then_some((column, descends))
+    });
     sorts.collect()
 }
 
@@ -267,15 +259,10 @@ fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Bl
         filters.any(|it| it.condition == node && it.table == table.id && it.is_repeatable)
             || table.reduction.subqueries.contains(&node)
     };
-    matches!(
-        tree.kind(block.node),
-        NodeKind::Select {
-            distinct: false,
-            ..
-        }
-    ) && tree
-        .child(block.node, |it| it == NodeKind::Having)
-        .is_none()
+    tree.is_distinct(block.node) == Some(false)
+        && tree
+            .child(block.node, |it| it == NodeKind::Having)
+            .is_none()
         && block
             .tables
             .iter()
