@@ -11,9 +11,8 @@ use vt_sql::{
 use vt_vschema::vindex::{Destination, KeyspaceId};
 
 use super::locks::Locks;
-use crate::sharding::context::{Handled, Statement};
+use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::clauses::has_subquery;
 use crate::sharding::sql::literal::is_literal;
@@ -50,8 +49,7 @@ pub struct MatchedRow<'a> {
 /// The columns of a table that an UPDATE sets, with their values.
 pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u8>, NodeId)> {
     let tree = statement.tree;
-    let changes = tree.child(tree.root(), |it| it == NodeKind::Assignments);
-    let changes = changes.into_iter().flat_map(|it| tree.children(it));
+    let changes = tree.items(tree.root(), NodeKind::Assignments);
     let changes = changes.filter_map(|change| {
         let mut sides = tree.children(change);
         let (column, value) = (sides.next()?, sides.next()?);
@@ -68,25 +66,6 @@ pub fn assigned(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<(Vec<u
 pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let names = statement.names;
     names.block(names.table(used.id).block).tables.len() > 1
-}
-
-/// Several tables, or one in a way that needs all its rows at once.
-pub fn route(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    changed: &[&RoutedTable<'_>],
-) -> Result<Route, Refusal> {
-    let mut found = Vec::new();
-    for used in changed {
-        let change = Change::of(statement, all, used, &|_| false)?;
-        let rows = change.rows(&[])?;
-        found.push((change, rows));
-    }
-    let mut steps = Vec::new();
-    for (change, rows) in found {
-        steps.extend(change.by_key(&rows, Handled::default())?);
-    }
-    Ok(Route::Steps(steps))
 }
 
 impl<'s, 'a> Change<'s, 'a> {
@@ -125,8 +104,7 @@ impl<'s, 'a> Change<'s, 'a> {
     }
 
     pub fn is_delete(&self) -> bool {
-        let tree = self.statement.tree;
-        matches!(tree.kind(tree.root()), NodeKind::Delete { .. })
+        matches!(self.statement.kind(), NodeKind::Delete { .. })
     }
 
     /// Servers assign from left to right, and the next value sees the one before: those that are asked for do not.
@@ -266,8 +244,7 @@ impl<'s, 'a> Change<'s, 'a> {
 
     /// Whether no two rows of a shard have the same values in these columns.
     pub fn is_told_apart_by(&self, columns: &[String]) -> bool {
-        let primary = self.used.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = self.used.sharding_columns();
         let mut identity = self.identity.iter();
         identity.all(|name| {
             let mut known = columns.iter().chain(deciding);
@@ -285,8 +262,7 @@ impl<'s, 'a> Change<'s, 'a> {
             node.map(|it| [b" ", &self.locks.text(statement, it)[..]].concat())
                 .unwrap_or_default()
         };
-        let order = tree.child(root, |it| it == NodeKind::OrderBy);
-        let mut sorts = order.into_iter().flat_map(|it| tree.children(it));
+        let mut sorts = tree.items(root, NodeKind::OrderBy);
         let is_number = |it: NodeId| tree.kind(tree.bare(it)) == NodeKind::Literal(Literal::Number);
         if sorts.any(|sort| tree.children(sort).any(is_number)) {
             return construct(
@@ -402,25 +378,21 @@ impl<'s, 'a> Change<'s, 'a> {
         groups.into_values().collect()
     }
 
-    /// Changes these rows alone.
-    pub fn by_key(&self, rows: &[MatchedRow<'_>], handled: Handled) -> Result<Vec<Step>, Refusal> {
+    /// The statements that change these rows alone. Each is written when it is needed.
+    pub fn by_key(
+        &self,
+        rows: &[MatchedRow<'_>],
+    ) -> Result<impl Iterator<Item = Vec<u8>>, Refusal> {
         let count = match !self.asked.is_empty() && self.sets_unique()? {
             // In their order, for each may need the place that another one leaves.
             true => 1,
             false => KEYS_PER_STATEMENT,
         };
-        let handled = Handled {
-            rows: true,
-            ..handled
-        };
-        let mut steps = Vec::new();
-        for rows in self.groups(rows) {
-            for rows in rows.chunks(count) {
-                let text = self.text(rows);
-                steps.extend(counted(self.statement.again(&text, handled)?));
-            }
+        let mut batches = Vec::new();
+        for group in self.groups(rows) {
+            batches.extend(group.chunks(count).map(<[_]>::to_vec));
         }
-        Ok(steps)
+        Ok(batches.into_iter().map(|rows| self.text(&rows)))
     }
 
     /// Whether rows may be in the way of each other.
@@ -435,8 +407,7 @@ impl<'s, 'a> Change<'s, 'a> {
 
     /// Finds rows by what tells them apart.
     pub fn condition(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
-        let primary = self.used.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = self.used.sharding_columns();
         let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
         condition(&self.identity, deciding, &rows)
     }
@@ -537,17 +508,4 @@ impl<'s, 'a> Change<'s, 'a> {
         ]
         .concat()
     }
-}
-
-/// The parts of a plan as steps.
-pub fn counted(route: Route) -> Vec<Step> {
-    let parts = match route {
-        Route::One(part) => vec![part],
-        Route::Each(parts) | Route::Appended(parts) => parts,
-        Route::Steps(steps) => return steps,
-        Route::Anywhere | Route::Merged(_) | Route::Ask(_) => Vec::new(),
-    };
-    let parts = parts.into_iter().map(StepKind::Part);
-    let parts = parts.map(|part| Step::new(part, true));
-    parts.collect()
 }

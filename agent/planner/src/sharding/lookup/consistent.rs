@@ -30,7 +30,7 @@ use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
 use crate::sharding::plan::entries::{ANY_SHARD, Entries, Entry};
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Plan, Route, Step, StepKind};
+use crate::sharding::plan::{Answers, Plan, Route, Step, StepKind};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
@@ -48,7 +48,7 @@ impl Entries {
         options: &LexOptions,
         modes: Modes,
         catalog: &dyn Catalog,
-        answers: &[Answer],
+        answers: &Answers,
     ) -> Result<Plan, Refusal> {
         with_context(options, modes, catalog, answers, |context| {
             context.with(&self.owner_query(), |statement| {
@@ -64,10 +64,10 @@ fn with_lookup<T>(
     vindex: &str,
     then: impl FnOnce(&ConsistentLookup<'_, '_>) -> Result<Vec<T>, Refusal>,
 ) -> Result<Vec<T>, Refusal> {
-    if let Some(question) = unknown(statement) {
+    let all = stored(statement)?;
+    if let Some(question) = unknown(statement, &all) {
         return Err(statement.questions.learn(question));
     }
-    let all = stored(statement)?;
     let consistent = all.first().and_then(|used| {
         let mut vindexes = used.table?.vindexes.iter();
         ConsistentLookup::of(statement, used, vindexes.find(|it| it.name == vindex)?)

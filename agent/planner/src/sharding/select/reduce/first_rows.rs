@@ -10,7 +10,7 @@ use vt_sql::{
     },
 };
 
-use super::keys::{Found, Row, column_name, primary, question, shard_of};
+use super::keys::{ProbedRows, Row, column_name, primary, question, shard_of};
 use super::sizes::has_conditions;
 use crate::sharding::catalog::column::Column;
 use crate::sharding::context::Statement;
@@ -82,10 +82,7 @@ impl<'a> FirstRows<'a> {
             .unique
             .iter()
             .any(|it| it.is_plain && it.columns.iter().all(is_sorted));
-        let is_distinct = matches!(
-            tree.kind(block.node),
-            NodeKind::Select { distinct: true, .. }
-        );
+        let is_distinct = tree.is_distinct(block.node) == Some(true);
         let can_sort = |it: &&Column| it.is_visible && merge_sort::is_sorted_in_full(it);
         if has_ties && (is_distinct || !key.iter().all(can_sort) || has_version_comment(statement))
         {
@@ -170,7 +167,7 @@ impl<'a> FirstRows<'a> {
         statement: &Statement<'a>,
         table: &RoutedTable<'a>,
         mut columns: Vec<&'a Column>,
-    ) -> Result<Option<(Found<'a>, bool)>, Refusal> {
+    ) -> Result<Option<(ProbedRows<'a>, bool)>, Refusal> {
         columns.retain(|it| !self.key.contains(it));
         columns.extend(&self.key);
         let named = self
@@ -204,7 +201,7 @@ impl<'a> FirstRows<'a> {
                 return Ok(None);
             };
             if let Some((rows, is_whole)) = first_of(rows, &merged, per_shard, self.count) {
-                return Ok(Some((Found { columns, rows }, is_whole)));
+                return Ok(Some((ProbedRows { columns, rows }, is_whole)));
             }
         }
         Ok(None)
@@ -245,17 +242,12 @@ fn order_of<'a>(
     block: &Block,
 ) -> Option<Vec<(&'a Column, bool)>> {
     let tree = statement.tree;
-    let order = tree.child(block.query, |it| it == NodeKind::OrderBy);
-    let sorts = order
-        .into_iter()
-        .flat_map(|it| tree.children(it))
-        .map(|sort| {
-            let (owner, column) =
-                ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
-            let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
-            (owner == table.id && merge_sort::is_sorted_in_full(column))
-                .then_some((column, descends))
-        });
+    let sorts = tree.items(block.query, NodeKind::OrderBy).map(|sort| {
+        let (owner, column) =
+            ColumnResolver { statement, all }.sorted(tree.children(sort).next()?, block)?;
+        let descends = tree.kind(sort) == NodeKind::Sort { descending: true };
+        (owner == table.id && merge_sort::is_sorted_in_full(column)).then_some((column, descends))
+    });
     sorts.collect()
 }
 
@@ -267,15 +259,10 @@ fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Bl
         filters.any(|it| it.condition == node && it.table == table.id && it.is_repeatable)
             || table.reduction.subqueries.contains(&node)
     };
-    matches!(
-        tree.kind(block.node),
-        NodeKind::Select {
-            distinct: false,
-            ..
-        }
-    ) && tree
-        .child(block.node, |it| it == NodeKind::Having)
-        .is_none()
+    tree.is_distinct(block.node) == Some(false)
+        && tree
+            .child(block.node, |it| it == NodeKind::Having)
+            .is_none()
         && block
             .tables
             .iter()

@@ -14,21 +14,21 @@ use vt_sql::{
     unquote,
     value::string,
 };
-use vt_vschema::{CompiledTable, vindex::Destination};
+use vt_vschema::vindex::Destination;
 
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
-use super::skipped_row::{self, Duplicate};
-use super::{computed_values, explicit_ids};
+use super::pass::{PassOutcome::Unchanged, PassResult, planned, rewritten};
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::catalog::sequence::NewIds;
-use crate::sharding::context::Handled;
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::{Duplicates, InsertRows};
+use crate::sharding::dml::skipped_row::{self, Duplicate};
+use crate::sharding::dml::{computed_values, explicit_ids, keyspace_ids};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::plan::{Answer, Route, Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
-use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
+use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
 use crate::sharding::table::{identity, owners};
 
@@ -59,110 +59,114 @@ fn kind(insert: &Insert<'_, '_>) -> Kind {
 /// Whether the shard of a new row cannot see to it alone.
 pub fn may_be_elsewhere(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
     given: Option<&InsertRows<'_>>,
 ) -> Result<bool, Refusal> {
     let kind = kind(insert);
-    if kind == Kind::Fails || vschema.owned_lookups().next().is_some() {
+    if kind == Kind::Fails || insert.vschema.owned_lookups().next().is_some() {
         return Ok(kind != Kind::Fails);
     }
     if insert.table.keyspace.shards.len() < 2 {
         return Ok(false);
     }
     if kind != Kind::Takes {
-        let primary = vschema.primary();
+        let primary = insert.vschema.primary();
         return primary.map_or(Ok(false), |it| {
             explicit_ids::are_elsewhere(insert, it, given)
         });
     }
     let keys = table::keys(insert.statement, insert.table)?;
-    let deciding = vschema.primary().map(|it| &it.columns[..]);
-    let mut deciding = deciding.unwrap_or_default().iter();
+    let mut deciding = insert.table.sharding_columns().iter();
     Ok(deciding.any(|column| keys.unique.iter().any(|it| !it.has(column))))
 }
 
-pub fn route(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &InsertRows<'_>,
-) -> Result<Route, Refusal> {
-    let statement = insert.statement;
+/// Decides whether the planner has to look for conflicts. If so, it leaves one row whose unique keys are literals.
+pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
+    insert.primary()?;
+    insert.check_duplicates()?;
+    if !may_be_elsewhere(insert, Some(given))? {
+        return Ok(Unchanged);
+    }
     if given.rows.len() > 1 {
         let rows = given.rows.iter().map(|row| {
             let text = alone(insert, row.node);
             Step::new(StepKind::Statement(text), true)
         });
-        return Ok(Route::Steps(rows.collect()));
+        return planned(Route::Steps(rows.collect()));
     }
-    let keys = keys(insert, vschema)?;
-    let computed = given.names.iter().zip(&given.rows[0].values);
-    let computed = computed.filter(|(name, value)| {
+    given.duplicates = Duplicates::Unknown;
+    let keys = keys(insert)?;
+    let computed = given.computed(insert.statement, |name| {
         let mut columns = keys.iter().flatten();
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-            && !is_literal(statement, **value)
-            && statement.tree.kind(**value) != NodeKind::Default
     });
-    let computed: Vec<NodeId> = computed.map(|(_, value)| *value).collect();
-    if !computed.is_empty() {
-        return computed_values::again(insert, given, &computed);
+    rewritten(computed_values::with_literals(insert, given, &computed)?)
+}
+
+/// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
+/// connection, where no server sees the deadlock.
+pub fn lock_lookups(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
+    if given.duplicates != Duplicates::Unknown {
+        return Ok(Unchanged);
     }
-    lock_lookups(insert, vschema, given)?;
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
+        let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
+            .filter(|_| lookup.is_unique);
+        if let Some(consistent) = consistent
+            && let Some(values) = values(insert, given, &vindex.columns)?
+            && let Ok([id]) = keyspace_ids::of_rows(insert, given).as_deref()
+        {
+            consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
+        }
+    }
+    Ok(Unchanged)
+}
+
+/// Finds the rows that conflict with the new one. Leaves the statement unchanged if it can go to the new row's shard.
+pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResult {
+    if given.duplicates != Duplicates::Unknown {
+        return Ok(Unchanged);
+    }
+    let statement = insert.statement;
     let is_optimistic =
-        statement.catalog.repeats_upserts() && vschema.owned_lookups().next().is_some();
-    let conflicts = Conflicts::of(insert, given, &keys, is_optimistic)?;
-    let handled = Handled {
-        conflicts: true,
-        ..Handled::default()
+        statement.catalog.repeats_upserts() && insert.vschema.owned_lookups().next().is_some();
+    let conflicts = Conflicts::of(insert, given, &keys(insert)?, is_optimistic)?;
+    let Some(first) = &conflicts.first else {
+        given.duplicates = if is_optimistic {
+            Duplicates::NoneSoFar
+        } else {
+            Duplicates::LeftToShard
+        };
+        return Ok(Unchanged);
     };
     match kind(insert) {
-        _ if conflicts.rows.is_empty() && is_optimistic => {
-            let mut steps = statement.again(statement.sql, handled)?.into_steps()?;
-            for step in &mut steps {
-                step.inserts_one = step.counts;
-            }
-            Ok(Route::Steps(steps))
-        }
-        _ if conflicts.rows.is_empty() => statement.again(statement.sql, handled),
-        Kind::Fails | Kind::Yields => {
-            let first = conflicts.first.as_ref().ok_or(Refusal::Confused)?;
-            skipped_row::steps(insert, first).map(Route::Steps)
-        }
+        Kind::Fails | Kind::Yields => planned(Route::Steps(skipped_row::steps(insert, first)?)),
         Kind::Takes => {
             let table = qualified(insert.table.keyspace.name, &insert.table.name);
             let condition = conflicts.condition(insert);
             let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
             let steps = [sql, statement.sql.to_vec()];
             let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
-            Ok(Route::Steps(steps.into()))
+            planned(Route::Steps(steps.into()))
         }
-        Kind::Updates(changes) => update_conflict(insert, vschema, given, &conflicts, changes),
+        Kind::Updates(changes) => update_conflict(insert, given, &conflicts, changes),
     }
 }
 
 /// ON DUPLICATE KEY UPDATE with a row in the way.
 fn update_conflict(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &InsertRows<'_>,
+    given: &mut InsertRows<'_>,
     conflicts: &Conflicts<'_>,
     changes: NodeId,
-) -> Result<Route, Refusal> {
-    let statement = insert.statement;
-    let ids = match vschema.primary() {
-        Some(primary) => insert.ids(vschema, primary, given)?,
-        None => Vec::new(),
-    };
+) -> PassResult {
+    let ids = keyspace_ids::of_rows(insert, given)?;
     let place = |id| owners(insert.table, Destination::One(id));
     let new = ids.into_iter().next().map(place);
     let is_here = conflicts.shards.iter().all(|it| Some(it) == new.as_ref());
-    if is_here && conflicts.is_by_own_key && !sets_lookups(insert, vschema, changes) {
+    if is_here && conflicts.is_by_own_key && !sets_lookups(insert, changes) {
         // The server does the rest, and nothing new is to be led to.
-        let handled = Handled {
-            lookups: true,
-            conflicts: true,
-            ..Handled::default()
-        };
-        return statement.again(statement.sql, handled);
+        given.duplicates = Duplicates::UpdatedInShard;
+        return Ok(Unchanged);
     }
     if conflicts.rows.len() > 1 {
         return construct(format!(
@@ -174,27 +178,7 @@ fn update_conflict(
     let mut step = Step::new(StepKind::Statement(text), true);
     step.twice = true;
     let trial = trial(insert, conflicts, changes)?;
-    Ok(Route::Steps(trial.into_iter().chain([step]).collect()))
-}
-
-/// Makes upserts of one value take turns. Otherwise each could lock a gap of the owner table and wait for the other's entry, on another
-/// connection, where no server sees the deadlock.
-fn lock_lookups(
-    insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
-    given: &InsertRows<'_>,
-) -> Result<(), Refusal> {
-    for (vindex, lookup) in vschema.owned_lookups() {
-        let consistent = ConsistentLookup::of(insert.statement, insert.table, vindex)
-            .filter(|_| lookup.is_unique);
-        if let (Some(consistent), Some(primary)) = (consistent, vschema.primary())
-            && let Some(values) = values(insert, given, &vindex.columns)?
-            && let Ok([id]) = insert.ids(vschema, primary, given).as_deref()
-        {
-            consistent.lock(&Vec::from_iter(values.iter().map(Vec::as_slice)), id)?;
-        }
-    }
-    Ok(())
+    planned(Route::Steps(trial.into_iter().chain([step]).collect()))
 }
 
 /// The statement with one of its rows.
@@ -202,18 +186,15 @@ fn alone(insert: &Insert<'_, '_>, row: NodeId) -> Vec<u8> {
     let statement = insert.statement;
     let tree = statement.tree;
     let values = tree.child(tree.root(), |it| it == NodeKind::Values);
-    let rows = values.into_iter().flat_map(|it| tree.children(it));
-    let bounds = rows.map(|it| tree.span(it));
-    let bounds = bounds.reduce(|first, last| Span::new(first.start, last.end));
     let mut splices = Splices::default();
-    if let Some(bounds) = bounds {
+    if let Some(bounds) = values.and_then(|it| tree.span_of_children(it)) {
         splices.replace(bounds, statement.text(row));
     }
     splices.apply(statement.sql).bytes
 }
 
 /// The columns of each unique key, those of lookup vindexes included.
-fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<String>>, Refusal> {
+fn keys(insert: &Insert<'_, '_>) -> Result<Vec<Vec<String>>, Refusal> {
     let known = table::keys(insert.statement, insert.table)?;
     if let Some(key) = known.unique.iter().find(|it| !it.is_plain) {
         return construct(format!(
@@ -223,7 +204,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
         ));
     }
     let mut keys: Vec<Vec<String>> = known.unique.iter().map(|it| it.columns.clone()).collect();
-    for (vindex, lookup) in vschema.owned_lookups() {
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
         let is_known = known.unique.iter().any(|key| {
             let mut columns = vindex.columns.iter();
             key.columns.len() == vindex.columns.len() && columns.all(|it| key.has(it))
@@ -237,9 +218,7 @@ fn keys(insert: &Insert<'_, '_>, vschema: &CompiledTable) -> Result<Vec<Vec<Stri
 
 /// Whether the INSERT would notice a row with this key that another session stores meanwhile, in whatever shard.
 fn is_guarded(insert: &Insert<'_, '_>, key: &[String], values: &[Vec<u8>]) -> bool {
-    let (Some(vschema), statement) = (insert.table.table, insert.statement) else {
-        return false;
-    };
+    let (statement, vschema) = (insert.statement, insert.vschema);
     let place = |column: &str| key.iter().position(|it| it.eq_ignore_ascii_case(column));
     let lookups = vschema
         .owned_lookups()
@@ -340,8 +319,7 @@ impl<'a> Conflicts<'a> {
     }
 
     fn condition(&self, insert: &Insert<'_, '_>) -> Vec<u8> {
-        let primary = insert.table.table.and_then(|it| it.primary());
-        let deciding = primary.map(|it| &it.columns[..]).unwrap_or_default();
+        let deciding = insert.table.sharding_columns();
         identity::condition(&self.identity, deciding, &self.rows)
     }
 }
@@ -450,7 +428,7 @@ fn trial(
 }
 
 /// Whether the update changes what leads to the row.
-fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeId) -> bool {
+fn sets_lookups(insert: &Insert<'_, '_>, changes: NodeId) -> bool {
     let statement = insert.statement;
     let tree = statement.tree;
     let mut assigned = tree.children(changes).filter_map(|change| {
@@ -459,7 +437,8 @@ fn sets_lookups(insert: &Insert<'_, '_>, vschema: &CompiledTable, changes: NodeI
         Some(name.name_of(statement.sql))
     });
     assigned.any(|name| {
-        let mut columns = vschema
+        let mut columns = insert
+            .vschema
             .owned_lookups()
             .flat_map(|(vindex, _)| &vindex.columns);
         columns.any(|it| it.as_bytes().eq_ignore_ascii_case(&name))
@@ -519,9 +498,7 @@ fn update(
         };
         splices.replace(tree.span(node), value);
     }
-    let spans = tree.children(changes).map(|it| tree.span(it));
-    let bounds = spans.reduce(|first, last| Span::new(first.start, last.end));
-    let bounds = bounds.unwrap_or(tree.span(changes));
+    let bounds = tree.span_of_children(changes).unwrap_or(tree.span(changes));
     splices.replace(Span::new(0, bounds.start), "");
     splices.replace(Span::new(bounds.end, statement.sql.len()), "");
     let table = qualified(insert.table.keyspace.name, &insert.table.name);

@@ -10,27 +10,24 @@ use vt_sql::{
     value::Form,
 };
 
-use super::columns::ColumnResolver;
-use super::reduce::{is_spread, may_reduce};
+use super::pass::{PassOutcome::Unchanged, PassResult, rewritten};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::Answer;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
+use crate::sharding::select::columns::ColumnResolver;
+use crate::sharding::select::reduce::{is_spread, may_reduce};
 use crate::sharding::select::scan::shards_by_set;
 use crate::sharding::sql::select_item::{keep_names, value_of};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, changed};
 
-/// The statement with such literals. None: it has nothing to replace.
-pub fn with_literals(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-) -> Result<Option<Vec<u8>>, Refusal> {
+pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     if !is_spread(all) || matches!(all, [only] if shards_by_set(only).len() == 1) {
-        return Ok(None);
+        return Ok(Unchanged);
     }
     if !clocks(statement).is_empty() {
-        return with_clock(statement);
+        return rewritten(with_clock(statement)?);
     }
     let blocks = statement.names.blocks.iter();
     let found = blocks
@@ -38,13 +35,13 @@ pub fn with_literals(
         .filter(|it| it.place == Place::Where)
         .find_map(|it| extreme(statement, all, it.node));
     let Some(found) = found.filter(|_| may_reduce(statement, all)) else {
-        return Ok(None);
+        return Ok(Unchanged);
     };
     statement.questions.snapshot()?;
-    with_values(statement, &[found])
+    rewritten(with_values(statement, &[found])?)
 }
 
-/// The same for the current time alone.
+/// The statement with literals for the current time. None: it has nothing to replace.
 pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal> {
     match &clocks(statement)[..] {
         [] => Ok(None),
@@ -55,10 +52,7 @@ pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal>
 /// Whether it is a write whose shards have to agree on the time: for NOW(), a stored function, a column's default, or a trigger of a
 /// reference table.
 pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
-    let mut changed = all
-        .iter()
-        .filter(|it| statement.names.table(it.id).changes)
-        .peekable();
+    let mut changed = changed(statement, all).peekable();
     let has_clock = |it: &Column| it.is_updated || it.default_expression.is_some();
     changed.peek().is_some()
         && (changed.any(|it| it.is_copied || it.columns(statement).iter().any(has_clock))
@@ -113,13 +107,7 @@ fn with_values(
 /// The form of the value, if the node calls a function for the time at which the statement began.
 fn clock(statement: &Statement<'_>, node: NodeId) -> Option<Form> {
     let tree = statement.tree;
-    if !matches!(
-        tree.kind(node),
-        NodeKind::Call {
-            function: Function::Other,
-            ..
-        }
-    ) {
+    if tree.function(node) != Some(Function::Other) {
         return None;
     }
     let text = statement.text(node).to_ascii_uppercase();
@@ -190,13 +178,8 @@ fn extreme(
         });
     let mut tables = names.tables.iter().filter(|it| is_inside(it.node));
     let call = value_of(tree, item);
-    if !matches!(
-        tree.kind(call),
-        NodeKind::Call {
-            function: Function::Min | Function::Max,
-            ..
-        }
-    ) || !tree.children(select).all(is_plain)
+    if !matches!(tree.function(call), Some(Function::Min | Function::Max))
+        || !tree.children(select).all(is_plain)
         || !is_closed
         || !tables.all(|it| matches!(it.source, Source::Stored { .. }))
         || !is_repeatable_with_subqueries(tree, sql, subquery)

@@ -6,29 +6,29 @@
 use std::collections::BTreeSet;
 
 use vt_sql::syntax::NodeKind;
-use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};
+use vt_vschema::{TableVindex, vindex::KeyspaceId};
 
-use super::by_key::{Change, MatchedRow, assigned};
-use super::insert::Insert;
-use super::insert_rows::InsertRows;
-use crate::sharding::context::{Handled, Statement};
+use super::pass::{PassOutcome::Unchanged, PassResult, nested_writes};
+use crate::sharding::context::Statement;
+use crate::sharding::dml::by_key::{Change, MatchedRow, assigned};
+use crate::sharding::dml::insert::Insert;
+use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::plan::{Step, StepKind};
 use crate::sharding::refusal::{Refusal, construct};
-use crate::sharding::table::RoutedTable;
+use crate::sharding::table::{RoutedTable, only_changed};
 
 /// What leads to new rows.
 pub fn inserted(
     insert: &Insert<'_, '_>,
-    vschema: &CompiledTable,
     given: &InsertRows<'_>,
     ids: &[KeyspaceId],
 ) -> Result<Vec<Step>, Refusal> {
     let statement = insert.statement;
     let mut steps = Vec::new();
-    for (vindex, lookup) in vschema.owned_lookups() {
+    for (vindex, lookup) in insert.vschema.owned_lookups() {
         let mut entries = Vec::new();
         for (row, id) in given.rows.iter().zip(ids) {
             let values = vindex.columns.iter().map(|column| {
@@ -57,10 +57,7 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
         let mut assigned = assigned.iter();
         assigned.any(|(name, _)| name.eq_ignore_ascii_case(column.as_bytes()))
     };
-    let is_delete = matches!(
-        statement.tree.kind(statement.tree.root()),
-        NodeKind::Delete { .. }
-    );
+    let is_delete = matches!(statement.kind(), NodeKind::Delete { .. });
     let Some(vschema) = used.table else {
         return false;
     };
@@ -73,16 +70,15 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
 }
 
 /// UPDATE or DELETE of a table that owns lookup vindexes.
-pub fn change(
-    statement: &Statement<'_>,
-    all: &[RoutedTable<'_>],
-    used: &RoutedTable<'_>,
-) -> Result<Route, Refusal> {
+pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
+    let used = match only_changed(statement, all) {
+        Some(used) if is_affected(statement, used) => used,
+        _ => return Ok(Unchanged),
+    };
     let Some(vschema) = used.table else {
         return construct("a lookup vindex on a table that is not sharded");
     };
-    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } =
-        statement.tree.kind(statement.tree.root())
+    if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } = statement.kind()
     {
         // What leads to a row would change, and the row perhaps not.
         return construct(format!(
@@ -133,12 +129,7 @@ pub fn change(
         insertions.extend(insertion(lookup, used, changes.new).map(uncounted));
     }
     steps.extend(insertions);
-    let handled = Handled {
-        lookups: true,
-        ..Handled::default()
-    };
-    steps.extend(change.by_key(&rows, handled)?);
-    Ok(Route::Steps(steps))
+    nested_writes(statement, steps, change.by_key(&rows)?, Vec::new())
 }
 
 /// One vindex, and the rows that change.
