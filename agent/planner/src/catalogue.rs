@@ -18,7 +18,6 @@
 mod changes;
 mod check;
 mod definition;
-mod edits;
 mod foreign;
 mod functions;
 mod hide;
@@ -41,16 +40,17 @@ use vt_sql::{
 
 use crate::sharding::Refusal;
 
-pub use changes::{Cascade, Changes, KeyPart, Verb};
+pub use changes::{Cascade, Changes, Verb};
 pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
 pub use definition::Definition;
-pub use foreign::check_foreign_keys;
+pub use foreign::{check_foreign_key, check_foreign_keys};
 pub use functions::{called_functions, unusable_functions};
 pub use lookup_table::{altered_lookup_table, lookup_table};
 pub use proof::Proof;
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
 pub use subject::{Question, Subject};
+pub use vt_sql::ddl::KeyPart;
 
 /// A sharded keyspace, and the shard that answers for it.
 #[derive(Debug, Clone, Copy)]

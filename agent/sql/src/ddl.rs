@@ -1,13 +1,26 @@
-//! Reads DDL statements from their tokens: which tables they name, and what an ALTER TABLE does.
+//! Parses DDL into a [`DdlStatement`], and answers the questions about it that need no vschema.
+//!
+//! The parser never fails: MySQL decides what is valid. A clause that it does not know keeps its span, and expressions
+//! and the bodies of programs stay [`Words`].
 
 mod alter;
+mod clause;
 mod divergence;
+mod item;
 mod names;
 mod settings;
+mod statement;
+#[cfg(test)]
+mod tests;
 mod words;
 
-pub use alter::{TableChange, changed_tables};
+pub use alter::TableChange;
+pub use clause::{Action, Clause, TableOption};
 pub use divergence::Divergence;
+pub use item::{ColumnDefinition, Encoding, ForeignKey, ItemKind, KeyPart, OnChange, TableItem};
 pub use names::{NameCase, decode};
 pub use settings::AlterSettings;
-pub use words::{Words, defined_table};
+pub use statement::{
+    DdlStatement, ObjectKind, Operation, TableQuery, Trigger, changed_tables, defined_table,
+};
+pub use words::{Name, ObjectName, Words};

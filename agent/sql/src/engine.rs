@@ -2,7 +2,8 @@
 //! which InnoDB has too.
 
 use crate::classify::statements;
-use crate::cursor::{Cursor, Item};
+use crate::cursor::Cursor;
+use crate::ddl::DdlStatement;
 use crate::options::LexOptions;
 use crate::splice::Splices;
 use crate::statement::Kind;
@@ -27,31 +28,20 @@ pub fn with_innodb(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
 
 /// For the statement that begins at `from`. Empty if it stays as it is.
 fn edits(sql: &[u8], from: usize, options: &LexOptions) -> Vec<(Span, &'static str)> {
-    let items: Vec<Item> = Cursor::new(sql, from, options).of_one_statement().collect();
-    let span = |at: usize| items.get(at).map_or(Span::default(), |it| it.span);
-    let is = |at: usize, word: &str| span(at).of(sql).eq_ignore_ascii_case(word.as_bytes());
-    if !is(1, "table") {
-        return Vec::new();
-    }
+    let items = Cursor::new(sql, from, options).of_one_statement().collect();
+    let statement = DdlStatement::of_tokens(sql, items);
     // A later statement may begin inside a versioned comment, where no other comment belongs.
     let mut found = Vec::from_iter((from == 0).then_some((Span::new(0, 0), WAS_MYISAM)));
-    let (mut depth, mut names_myisam) = (0_i32, false);
-    for at in 2..items.len() {
-        depth += i32::from(is(at, "(")) - i32::from(is(at, ")"));
-        // In parentheses, in a query and after these words, `engine` is a column.
-        if depth > 0 || is(at - 1, "change") || is(at - 1, "column") {
-            continue;
-        }
-        if is(at, "select") {
-            break;
-        }
-        let value = at + 1 + usize::from(is(at + 1, "="));
-        if is(at, "engine") && span(value).name_of(sql).eq_ignore_ascii_case(b"myisam") {
-            found.push((span(value), " InnoDB "));
-            names_myisam = true;
-        } else if is(at, "row_format") && is(value, "fixed") {
+    let mut names_myisam = false;
+    for option in statement.options().filter(|it| !it.is_of_partition) {
+        match (option.name, option.value.lowercase().as_str()) {
+            ("ENGINE", "myisam") => {
+                found.push((option.value.span, " InnoDB "));
+                names_myisam = statement.words().is(1, "TABLE");
+            }
             // InnoDB refuses it.
-            found.push((span(value), "DYNAMIC"));
+            ("ROW_FORMAT", "fixed") => found.push((option.value.span, "DYNAMIC")),
+            _ => {}
         }
     }
     if names_myisam { found } else { Vec::new() }

@@ -31,6 +31,7 @@
 //! - [`Plan::unsharded`] says what to do with it in an unsharded keyspace; [`Plan`] is `Copy`
 //!   and its `Display` is the EXPLAIN text. Refusals are [`Unsupported`], with
 //!   MySQL's error code, SQLSTATE and message.
+//! - [`ddl::DdlStatement`] is the parsed form of DDL: its objects, columns, keys, clauses and options, with their spans.
 //! - [`check_change`] checks whether the statements of a schema change may run.
 //! - [`append_key`] writes the literal-free key of a statement for plan caches and digests.
 //! - [`redact`] writes a statement for a log, without literals or passwords.

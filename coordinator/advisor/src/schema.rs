@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use vt_planner::catalogue::TableFacts;
 use vt_planner::sharding::{Column, ColumnKind, Keys};
-use vt_sql::splice::quoted;
 
 #[derive(Debug, Clone, Default)]
 pub struct Schema {
@@ -129,22 +128,5 @@ impl Table {
         self.indexes
             .iter()
             .any(|it| it.is_unique && it.columns.iter().all(is_set))
-    }
-}
-
-impl ForeignKey {
-    pub(crate) fn definition(&self) -> String {
-        let name = |name: &String| String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned();
-        let (own, parents): (Vec<_>, Vec<_>) = self
-            .columns
-            .iter()
-            .map(|it| (name(&it.0), name(&it.1)))
-            .unzip();
-        format!(
-            "FOREIGN KEY ({}) REFERENCES {} ({})",
-            own.join(", "),
-            name(&self.parent),
-            parents.join(", ")
-        )
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::catalogue::{check_entry, check_foreign_keys, unenforced_keys};
+use vt_planner::catalogue::{check_entry, check_foreign_key, unenforced_keys};
 use vt_vschema::{CompiledTable, TableKind};
 
 use crate::catalog::{Cluster, Sharded};
@@ -94,7 +94,8 @@ pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
     let facts = table.facts();
     let mut problems = Vec::from_iter(check_entry(vschema, &facts, None, entry).err());
     for key in &table.foreign_keys {
-        problems.extend(check_foreign_keys(&key.definition(), &table.name, vschema).err());
+        let (child, parent) = (table.name.as_bytes(), key.parent.as_bytes());
+        problems.extend(check_foreign_key(child, parent, &key.columns, vschema).err());
     }
     let mut keys = schema.keys(table);
     // Leaves out the advice for empty tables.

@@ -154,7 +154,7 @@ impl Statement {
         };
         if let Ok(tree) = parse(text, &options, Modes::default()) {
             let names = Names::of(&tree, text, schema);
-            let reader = Reader {
+            let reader = StatementReader {
                 sql: text,
                 tree: &tree,
                 names: &names,
@@ -166,14 +166,14 @@ impl Statement {
     }
 }
 
-struct Reader<'a> {
+struct StatementReader<'a> {
     sql: &'a [u8],
     tree: &'a Tree,
     names: &'a Names,
     schema: &'a Schema,
 }
 
-impl Reader<'_> {
+impl StatementReader<'_> {
     fn read(&self, statement: &mut Statement) {
         for (id, used) in self.names.tables.iter().enumerate() {
             match self.table(TableId(id)) {

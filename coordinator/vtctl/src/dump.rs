@@ -8,6 +8,7 @@ mod metadata;
 mod order;
 mod position;
 mod reader;
+mod remark;
 mod script;
 mod session;
 mod step;
@@ -15,16 +16,17 @@ mod survey;
 mod tabbed;
 #[cfg(test)]
 mod tests;
-mod words;
+mod text;
 
-pub use definition::{Definition, Thing};
+pub use definition::Definition;
 pub use files::Part;
 pub use position::Made;
+pub use remark::{Remark, Severity};
 pub use session::Settings;
-pub use step::{Effect, Step};
-pub use survey::{Remark, Severity, Survey};
-pub use words::quoted;
-use words::{Words, code};
+pub use step::{DumpStep, Effect};
+pub use survey::Survey;
+use text::code;
+pub use text::quoted;
 
 /// The files of a dump, and what is wanted of them.
 #[derive(Debug)]
@@ -44,7 +46,7 @@ pub enum Item {
     Defaults(String, String),
     DropDatabase(String),
     Definition(Definition),
-    Step(Step),
+    Step(DumpStep),
     Rows(Rows),
     /// The dump's tool noted that it wrote so many rows of this table.
     Count(String, u64),
@@ -72,13 +74,15 @@ impl Rows {
 
     /// Where `column` stands in each row. `all` are the table's columns.
     fn position(&self, all: &[String], column: &str) -> Option<usize> {
-        let listed = Words::new(&self.columns, &self.settings.options(), usize::MAX);
-        match listed.tokens.len() {
-            0 => all.iter().position(|it| it.eq_ignore_ascii_case(column)),
-            count => (1..count)
-                .step_by(2)
-                .position(|at| listed.name(at).eq_ignore_ascii_case(column)),
+        let mut listed = code(&self.columns, &self.settings.options()).peekable();
+        if listed.peek().is_none() {
+            return all.iter().position(|it| it.eq_ignore_ascii_case(column));
         }
+        let mut names = listed
+            .skip(1)
+            .step_by(2)
+            .map(|it| it.span.name_of(&self.columns));
+        names.position(|it| String::from_utf8_lossy(&it).eq_ignore_ascii_case(column))
     }
 
     /// Whether `test` holds for a token of some row's value for `column`.

@@ -13,10 +13,11 @@ use std::{
 
 use anyhow::Context as _;
 use mysql_async::Row;
+use vt_sql::ddl::ObjectKind;
 use vt_vschema::CompiledKeyspace;
 
 use crate::{
-    dump::{Definition, Dump, Severity, Survey, Thing, quoted},
+    dump::{Definition, Dump, Severity, Survey, quoted},
     progress::Progress,
 };
 
@@ -100,7 +101,7 @@ pub async fn check_syntax(link: &Link, survey: &mut Survey) {
     for table in survey
         .definitions
         .iter()
-        .filter(|it| it.thing == Thing::Table)
+        .filter(|it| it.thing == ObjectKind::Table)
     {
         let escapes = !table.settings.options().no_backslash_escapes;
         let mut sql = b"PREPARE vt_import FROM '".to_vec();
@@ -150,8 +151,9 @@ impl Import<'_> {
 
     async fn run_in_parallel(&mut self) -> anyhow::Result<()> {
         let definitions = self.survey.definitions.clone();
-        let (tables, later): (Vec<_>, Vec<_>) =
-            definitions.iter().partition(|it| it.thing == Thing::Table);
+        let (tables, later): (Vec<_>, Vec<_>) = definitions
+            .iter()
+            .partition(|it| it.thing == ObjectKind::Table);
         let mut progress = Progress::quietly();
         for table in tables {
             progress.count("creating the tables");
@@ -210,7 +212,7 @@ impl Import<'_> {
         let mut by_hand = Vec::new();
         let mut tables = BTreeMap::from_iter(self.survey.contents.keys().map(|it| (it, 1_u64)));
         for definition in &self.survey.definitions {
-            if definition.thing <= Thing::Keys {
+            if definition.thing <= ObjectKind::Index {
                 let first = tables.entry(&definition.name).or_insert(1);
                 *first = definition.next_id.max(*first);
             }

@@ -1,8 +1,10 @@
 //! Extracts the effects of a DDL statement that matter for sharding: columns, keys, names, triggers and emptied tables.
 
-use std::ops::Range;
-
-use vt_sql::{LexOptions, TokenKind, cursor::Cursor, ddl::Words, keyword::Keyword};
+use vt_sql::ddl::{
+    Action, ColumnDefinition, DdlStatement, Encoding, ForeignKey, ItemKind, KeyPart, ObjectKind,
+    OnChange, Operation, TableItem, Words,
+};
+use vt_sql::{LexOptions, cursor::Cursor};
 use vt_vschema::CompiledKeyspace;
 
 use super::functions::varying_call;
@@ -43,9 +45,8 @@ pub struct Changes {
     pub(super) converts_to: Option<String>,
     /// The default that ALTER TABLE sets, which holds for the columns of the same statement already.
     pub(super) collation: Option<String>,
-    /// The other table of EXCHANGE PARTITION.
-    pub(super) exchanges_with: Option<Vec<u8>>,
-    pub(super) drops_partition: bool,
+    /// All its clauses, for the checks that need more than these fields.
+    pub(super) actions: Vec<Action>,
     pub(super) cascades: Vec<Cascade>,
     /// The columns that a new trigger assigns.
     pub(super) trigger_sets: Vec<String>,
@@ -53,25 +54,6 @@ pub struct Changes {
     pub(super) trigger_varies: Option<String>,
     /// What a server's own names for its new indexes and constraints contain, where it gives them none.
     unnamed: Vec<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyPart {
-    pub column: String,
-    pub prefix: Option<usize>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct ColumnDefinition {
-    pub name: String,
-    pub type_name: String,
-    pub size: Option<usize>,
-    pub is_unsigned: bool,
-    /// None: that of the table.
-    pub collation: Option<String>,
-    /// It is generated, or has ON UPDATE CURRENT_TIMESTAMP.
-    pub is_updated: bool,
-    pub is_numbered: bool,
 }
 
 /// A foreign key by which a server changes or deletes rows itself.
@@ -86,7 +68,11 @@ pub struct Cascade {
 
 impl Changes {
     pub fn retypes(&self, column: &str) -> bool {
-        self.converts_to.is_some() || self.columns.iter().any(|it| it.name == column)
+        self.converts_to.is_some() || self.column(column).is_some()
+    }
+
+    pub(super) fn column(&self, name: &str) -> Option<&ColumnDefinition> {
+        self.columns.iter().find(|it| it.name.lowercase() == name)
     }
 
     /// Whether it may give columns of its table a type or a collation.
@@ -100,51 +86,47 @@ impl Changes {
 
     /// Its tables are spelled as in the vschema.
     pub fn read_in(vschema: &CompiledKeyspace, sql: &[u8], options: &LexOptions) -> Self {
-        let mut items: Vec<_> = Cursor::new(sql, 0, options).collect();
-        while items
-            .last()
-            .is_some_and(|it| it.kind == TokenKind::Semicolon)
-        {
-            items.pop();
-        }
-        let text = Words { sql, items: &items };
-        let (thing, end) = (text.thing(), items.len());
-        let find = |word: &str| (0..end).find(|it| text.is(*it, word));
+        Self::of(&DdlStatement::parse(sql, options), vschema, options)
+    }
+
+    pub(super) fn of(
+        statement: &DdlStatement<'_>,
+        vschema: &CompiledKeyspace,
+        options: &LexOptions,
+    ) -> Self {
+        use ObjectKind::{Index, Table, Trigger};
+        use Operation::{Alter, Create, Drop, Rename, Truncate};
+        let mut ids = statement.options().filter(|it| it.name == "AUTO_INCREMENT");
         let mut changes = Changes {
-            tables: text.tables(thing).0,
-            drops: text.is(0, "drop") && thing == Keyword::Table,
+            tables: Vec::from_iter(statement.targets().iter().map(|it| it.name.bytes.clone())),
+            next_id: ids.find_map(|it| it.value.text().parse().ok()),
+            drops: (statement.operation, statement.object) == (Drop, Table),
+            has_query: statement.query.iter().any(|it| it.may_read_tables),
+            actions: statement.actions().cloned().collect(),
             ..Changes::default()
         };
-        match (text.lowercase(0).as_str(), thing) {
-            ("create" | "alter", Keyword::Table) => {
-                let name = (find("table").unwrap_or(end) + 1..end)
-                    .find(|it| !text.is_any(*it, "if not exists"));
-                changes.read_table(&text, name.map_or(end, |it| text.table_name(it) + 1));
+        match (statement.operation, statement.object) {
+            (Create, Table) => {
+                changes.verb = Verb::CreateTable;
+                let has_list = matches!(statement.actions().next(), Some(Action::Add(_)));
+                changes.has_all_columns = has_list && !changes.has_query;
             }
-            ("create", Keyword::Index) => {
+            (Alter, Table) | (Create, Index) => changes.verb = Verb::AlterTable,
+            (Create, Trigger) => {
                 changes.verb = Verb::AlterTable;
-                if text.is(1, "unique") {
-                    changes
-                        .unique_keys
-                        .extend(key_parts(&text, find("on").unwrap_or(end)..end));
-                }
-            }
-            ("create", Keyword::Trigger) => {
-                changes.verb = Verb::AlterTable;
-                changes
-                    .tables
-                    .extend(find("on").map(|it| text.name(text.table_name(it + 1))));
+                let sql = statement.words().sql;
                 changes.trigger_sets = assigned_by_trigger(sql, options);
                 changes.trigger_varies = varying_call(sql, options);
             }
-            ("drop" | "truncate", Keyword::Table) => changes.verb = Verb::RemoveRows,
-            ("rename", Keyword::Table) => {
+            (Drop | Truncate, Table) => changes.verb = Verb::RemoveRows,
+            (Rename, Table) => {
                 for pair in std::mem::take(&mut changes.tables).chunks_exact(2) {
                     changes.rename(&vschema.spelling(&pair[0]), &vschema.spelling(&pair[1]));
                 }
             }
             _ => {}
         }
+        statement.actions().for_each(|it| changes.follow(it));
         let renamed = changes.renames.iter_mut().flat_map(|(from, to)| [from, to]);
         for name in renamed.chain(&mut changes.tables) {
             *name = vschema.spelling(name).into_owned();
@@ -177,182 +159,90 @@ impl Changes {
         }
     }
 
-    /// `at` is the token behind the table's name.
-    fn read_table(&mut self, text: &Words<'_>, at: usize) {
-        let end = text.items.len();
-        let mut options = text
-            .outermost(at..end)
-            .filter(|it| text.is(*it, "auto_increment"));
-        self.next_id =
-            options.find_map(|it| number(text, it + 1 + usize::from(text.symbol(it + 1) == b'=')));
-        if text.is(0, "alter") {
-            self.verb = Verb::AlterTable;
-            return text
-                .split(at..end)
-                .into_iter()
-                .for_each(|it| self.read_action(text, it));
-        }
-        self.verb = Verb::CreateTable;
-        self.has_query = (at..end).any(|it| text.is_any(it, "select table"));
-        if text.symbol(at) == b'(' && !text.is_any(at + 1, "like select with table values") {
-            self.has_all_columns = !self.has_query;
-            text.split(text.inside(at))
-                .into_iter()
-                .for_each(|it| self.read_element(text, it));
-        }
-    }
-
-    fn read_action(&mut self, text: &Words<'_>, action: Range<usize>) {
-        let (next, end) = (action.start + 1, action.end);
-        let column = next + usize::from(text.is(next, "column"));
-        match text.lowercase(action.start).as_str() {
-            "drop" | "truncate" if text.is(next, "partition") => self.drops_partition = true,
-            "add" if text.is(next, "partition") => {}
-            "add" if text.symbol(column) == b'(' => {
-                text.split(text.inside(column))
-                    .into_iter()
-                    .for_each(|it| self.read_element(text, it));
+    fn follow(&mut self, action: &Action) {
+        match action {
+            Action::Add(items) => items.iter().for_each(|it| self.add_item(it)),
+            Action::Redefine(old_name, column) => {
+                let old_name = old_name.iter().map(|it| it.lowercase());
+                self.gone_columns
+                    .extend(old_name.filter(|it| *it != column.name.lowercase()));
+                self.add_column(column);
             }
-            "add" | "modify" => self.read_element(text, column..end),
-            "change" => {
-                if text.lowercase(column) != text.lowercase(column + 1) {
-                    self.gone_columns.push(text.lowercase(column));
-                }
-                self.read_element(text, column + 1..end);
+            Action::DropColumn(name) => self.gone_columns.push(name.lowercase()),
+            Action::RenameColumn(from, to) if from.lowercase() != to.lowercase() => {
+                self.gone_columns.push(from.lowercase());
             }
-            "drop" if !text.is_any(next, "index key primary foreign check constraint") => {
-                self.gone_columns.push(text.lowercase(column));
+            Action::RenameTable(to) => {
+                let from = self.tables.first().cloned();
+                self.renames
+                    .extend(from.map(|it| (it, to.name.bytes.clone())));
             }
-            "rename" if column > next && text.lowercase(column) != text.lowercase(column + 2) => {
-                self.gone_columns.push(text.lowercase(column));
+            Action::Convert(encoding) => self.converts_to = collation(encoding),
+            Action::SetDefaults(encoding) if self.verb == Verb::AlterTable => {
+                self.collation = collation(encoding);
             }
-            "rename" if !text.is_any(next, "column index key") => {
-                let to = text.table_name(next + usize::from(text.is_any(next, "to as")));
-                let pair = self.tables.first().map(|it| (it.clone(), text.name(to)));
-                self.renames.extend(pair.filter(|(from, to)| from != to));
-            }
-            "convert" => self.converts_to = collation(text, action),
-            "exchange" => {
-                let table = action.clone().find(|it| text.is(*it, "table"));
-                self.exchanges_with = table.map(|it| text.name(text.table_name(it + 1)));
-            }
-            "alter" => {}
-            _ => self.collation = collation(text, action).or(self.collation.take()),
+            _ => {}
         }
     }
 
-    /// A column, a key or a constraint.
-    fn read_element(&mut self, text: &Words<'_>, element: Range<usize>) {
-        const KINDS: &str = "primary unique foreign check";
-        let (mut at, end) = (element.start, element.end);
-        let is_named = text.is(at, "constraint") && !text.is_any(at + 1, KINDS);
-        at += usize::from(text.is(at, "constraint")) + usize::from(is_named);
-        let parts = key_parts(text, at..end);
-        if text.is_any(at, "primary unique") {
-            self.unique_keys.extend(parts.clone());
-        }
-        let hint = if text.is(at, "foreign") {
-            self.cascades.extend(cascade(text, at..end));
-            Some("_ibfk_".to_owned())
-        } else if text.is(at, "check") {
-            Some("_chk_".to_owned())
-        } else if text.is_any(at, "primary unique key index fulltext spatial") {
-            let name = (at + 1..end).find(|it| !text.is_any(*it, "key index"));
-            let has_name = name.is_some_and(|it| text.symbol(it) != b'(' && !text.is(it, "using"));
-            let first = parts.and_then(|it| Some(it.first()?.column.clone()));
-            (!has_name && !text.is(at, "primary"))
-                .then(|| first.unwrap_or("functional_index".to_owned()))
-        } else {
-            return self.read_column(text, element);
+    fn add_item(&mut self, item: &TableItem) {
+        let hint = match &item.kind {
+            ItemKind::Column(column) => return self.add_column(column),
+            ItemKind::ForeignKey(key) => {
+                self.cascades.extend(cascade(key));
+                Some("_ibfk_".to_owned())
+            }
+            ItemKind::Check => Some("_chk_".to_owned()),
+            ItemKind::Index {
+                is_primary,
+                is_unique,
+                parts,
+            } => {
+                let parts: Option<Vec<KeyPart>> = parts.iter().cloned().collect();
+                self.unique_keys
+                    .extend(parts.clone().filter(|it| *is_unique && !it.is_empty()));
+                let first = parts.and_then(|it| Some(it.first()?.column.clone()));
+                (!is_primary).then(|| first.unwrap_or("functional_index".to_owned()))
+            }
+            ItemKind::Unknown => None,
         };
-        self.unnamed.extend(hint.filter(|_| !is_named));
+        self.unnamed.extend(hint.filter(|_| item.name.is_none()));
     }
 
-    fn read_column(&mut self, text: &Words<'_>, element: Range<usize>) {
-        let at = element.start;
-        let mut attributes = text
-            .outermost(at + 2..element.end)
-            .take_while(|it| !text.is(*it, "references"));
-        let attributes: Vec<usize> = attributes.by_ref().collect();
-        let has = |words: &str| attributes.iter().any(|it| text.is_any(*it, words));
-        let name = text.lowercase(at);
-        if has("unique primary key") {
+    fn add_column(&mut self, column: &ColumnDefinition) {
+        if column.is_key {
             self.unique_keys.push(vec![KeyPart {
-                column: name.clone(),
+                column: column.name.lowercase(),
                 prefix: None,
             }]);
         }
-        self.columns.push(ColumnDefinition {
-            name,
-            type_name: text.lowercase(at + 1),
-            size: number(text, at + 3)
-                .filter(|_| text.symbol(at + 2) == b'(')
-                .map(|it| it as usize),
-            is_unsigned: has("unsigned zerofill"),
-            collation: collation(text, at + 2..element.end),
-            is_updated: has("update as"),
-            is_numbered: has("auto_increment") || text.is(at + 1, "serial"),
-        });
+        self.columns.push(column.clone());
     }
 }
 
-fn number(text: &Words<'_>, at: usize) -> Option<u64> {
-    text.lowercase(at).parse().ok()
-}
-
-/// The first list in parentheses. None: it has an expression.
-fn key_parts(text: &Words<'_>, range: Range<usize>) -> Option<Vec<KeyPart>> {
-    let open = range.into_iter().find(|it| text.symbol(*it) == b'(')?;
-    let part = |range: Range<usize>| {
-        let at = range.start;
-        (text.symbol(at) != b'(').then(|| KeyPart {
-            column: text.lowercase(at),
-            prefix: number(text, at + 2)
-                .filter(|_| text.symbol(at + 1) == b'(')
-                .map(|it| it as usize),
-        })
-    };
-    text.split(text.inside(open))
-        .into_iter()
-        .map(part)
-        .collect()
-}
-
 /// The collation that COLLATE names, or the default one of a character set.
-fn collation(text: &Words<'_>, range: Range<usize>) -> Option<String> {
-    let words: Vec<usize> = text.outermost(range).collect();
-    let behind = |wanted: &str| {
-        words
-            .iter()
-            .find(|it| text.is_any(**it, wanted))
-            .map(|it| text.lowercase(it + 1 + usize::from(text.symbol(it + 1) == b'=')))
-    };
-    let of_charset = |charset: String| match charset.as_str() {
+pub(super) fn collation(encoding: &Encoding) -> Option<String> {
+    if let Some(collation) = &encoding.collation {
+        return Some(collation.lowercase());
+    }
+    // With the attribute BINARY it is a `_bin` collation, of a character set that may not be named.
+    if encoding.is_binary {
+        return Some("BINARY".to_owned());
+    }
+    Some(match encoding.charset.as_ref()?.lowercase().as_str() {
         "utf8mb4" => "utf8mb4_0900_ai_ci".to_owned(),
         "latin1" => "latin1_swedish_ci".to_owned(),
-        _ => format!("{charset}_general_ci"),
-    };
-    // With the attribute BINARY it is a `_bin` collation, of a character set that may not be named.
-    let binary = behind("binary").map(|_| "BINARY".to_owned());
-    behind("collate")
-        .or(binary)
-        .or_else(|| behind("set charset").map(of_charset))
+        other => format!("{other}_general_ci"),
+    })
 }
 
-fn cascade(text: &Words<'_>, range: Range<usize>) -> Option<Cascade> {
-    let references = range.clone().find(|it| text.is(*it, "references"))?;
-    let has = |first: &str, second: &str| {
-        (references..range.end).any(|it| text.is(it, first) && text.is(it + 1, second))
-    };
+fn cascade(key: &ForeignKey) -> Option<Cascade> {
     let cascade = Cascade {
-        columns: key_parts(text, range.clone())?
-            .into_iter()
-            .map(|it| it.column)
-            .collect(),
-        parent: text.name(text.table_name(references + 1)),
-        deletes_rows: has("delete", "cascade"),
-        copies_updates: has("update", "cascade"),
-        sets_null: has("set", "null"),
+        columns: key.columns.clone(),
+        parent: key.parent.name.bytes.clone(),
+        deletes_rows: key.on_delete == OnChange::Cascade,
+        copies_updates: key.on_update == OnChange::Cascade,
+        sets_null: [key.on_delete, key.on_update].contains(&OnChange::SetNull),
     };
     (cascade.deletes_rows || cascade.copies_updates || cascade.sets_null).then_some(cascade)
 }
@@ -366,7 +256,7 @@ pub(super) fn assigned_by_trigger(sql: &[u8], options: &LexOptions) -> Vec<Strin
             && text.lowercase(*at) == "new"
             && text.symbol(at + 1) == b'.'
     };
-    let targets = text.outermost(1..items.len()).filter(is_target);
+    let targets = text.outermost().skip(1).filter(is_target);
     targets.map(|it| text.lowercase(it + 2)).collect()
 }
 

@@ -1,10 +1,13 @@
 //! Checks that a table's definition and its vschema entry are compatible, so that every row can be found by each of its
 //! keys. DDL is checked against the entry, and a new entry against the table. Each refusal names a workaround.
 
-use vt_sql::LexOptions;
+use vt_sql::{
+    LexOptions,
+    ddl::{Action, ColumnDefinition},
+};
 use vt_vschema::{CompiledKeyspace, CompiledTable, TableKind, TableVindex};
 
-use super::changes::{Cascade, Changes, ColumnDefinition, Verb, assigned_by_trigger};
+use super::changes::{Cascade, Changes, Verb, assigned_by_trigger, collation};
 use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
@@ -50,8 +53,11 @@ pub fn check_statement(
     facts: &TableFacts,
 ) -> Result<(), String> {
     let table = facts.name();
-    if let Some(other) = &changes.exchanges_with {
-        let (own, other) = (vschema.table(&facts.name), vschema.table(other));
+    for action in &changes.actions {
+        let Action::ExchangePartition(other) = action else {
+            continue;
+        };
+        let (own, other) = (vschema.table(&facts.name), vschema.table(&other.name.bytes));
         if own.map(placement) != other.map(placement)
             || own.iter().chain(&other).any(|it| it.vindexes.len() > 1)
         {
@@ -73,7 +79,7 @@ pub fn check_statement(
     )?;
     let is_added = |it: &&ColumnDefinition| {
         it.is_numbered
-            && facts.column(&it.name).is_none()
+            && facts.column(&it.name.lowercase()).is_none()
             && !facts.columns.iter().any(|it| it.is_numbered)
     };
     if let Some(column) = changes
@@ -84,12 +90,15 @@ pub fn check_statement(
     {
         return Err(format!(
             "each shard would number its rows of {table} from 1 in the new column {}; {COPY_ADVICE}",
-            column.name
+            column.name.lowercase()
         ));
     }
+    let mut actions = changes.actions.iter();
+    let drops_partition =
+        actions.any(|it| matches!(it, Action::DropPartition | Action::TruncatePartition));
     let owned = entry.owned_lookups().next().map(|it| &it.0.name);
-    if let Some(vindex) = owned
-        .filter(|_| changes.drops_partition || changes.cascades.iter().any(|it| it.deletes_rows))
+    if let Some(vindex) =
+        owned.filter(|_| drops_partition || changes.cascades.iter().any(|it| it.deletes_rows))
     {
         return Err(format!(
             "MySQL would delete rows of {table} but keep their entries in the lookup vindex {vindex}; use DELETE instead of ON DELETE CASCADE, DROP PARTITION or TRUNCATE PARTITION"
@@ -111,7 +120,7 @@ fn check_key_columns(
             "column {column} of {table} belongs to vindex {}",
             vindex.name
         );
-        let defined = changes.columns.iter().find(|it| it.name == *column);
+        let defined = changes.column(column);
         if changes.has_all_columns && defined.is_none() {
             return Err(format!(
                 "{subject}, but the table would not have it; add the column, or first run: ALTER VSCHEMA DROP TABLE {table}"
@@ -129,7 +138,7 @@ fn check_key_columns(
             column,
             Some(vindex) == entry.primary(),
         );
-        if is_cascaded || defined.is_some_and(|it| it.is_updated) {
+        if is_cascaded || defined.is_some_and(|it| it.is_generated || it.has_on_update) {
             return Err(format!(
                 "{subject}, so MySQL must not generate it, or change it by ON UPDATE or SET NULL; set it in your statements"
             ));
@@ -172,16 +181,19 @@ fn is_cascaded(
 }
 
 /// A column that becomes AUTO_INCREMENT in a sharded table. Each shard would number its rows that have NULL or 0 there.
-pub fn newly_numbered<'a>(
-    changes: &'a Changes,
+pub fn newly_numbered(
+    changes: &Changes,
     entry: &CompiledTable,
     facts: &TableFacts,
-) -> Option<&'a str> {
+) -> Option<String> {
     let is_new = |it: &&ColumnDefinition| {
-        it.is_numbered && facts.column(&it.name).is_some_and(|it| !it.is_numbered)
+        it.is_numbered
+            && facts
+                .column(&it.name.lowercase())
+                .is_some_and(|it| !it.is_numbered)
     };
     let found = changes.columns.iter().find(is_new)?;
-    (changes.verb == Verb::AlterTable && entry.primary().is_some()).then_some(&found.name)
+    (changes.verb == Verb::AlterTable && entry.primary().is_some()).then(|| found.name.lowercase())
 }
 
 fn key_columns(entry: &CompiledTable) -> impl Iterator<Item = (&TableVindex, &String)> {
@@ -228,7 +240,8 @@ fn check_trigger(
 
 /// Whether each value stays the same, and equal to the same others.
 fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
-    let (type_name, is_unsigned) = match new.type_name.as_str() {
+    let type_name = new.type_name.to_lowercase();
+    let (type_name, is_unsigned) = match type_name.as_str() {
         "integer" => ("int", new.is_unsigned),
         "serial" => ("bigint", true),
         "bool" | "boolean" => ("tinyint", false),
@@ -249,7 +262,7 @@ fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> 
         .contains(&type_name),
         (None, size) => is_same_type && size.is_none(),
     };
-    let collation = new.collation.as_deref().unwrap_or(table_collation);
+    let collation = collation(&new.encoding).unwrap_or(table_collation.to_owned());
     match (old.kind, kind) {
         (
             ColumnKind::Integer {

@@ -107,7 +107,10 @@ fn depends_on_shard(text: &Words<'_>, from: usize) -> bool {
         text.is_any(*at, "extract trim substring substr mid") && text.symbol(at + 1) == b'('
     });
     let arguments: Vec<usize> = arguments
-        .flat_map(|at| text.outermost(text.inside(at + 1)))
+        .flat_map(|at| {
+            let inside = text.part(at + 2..text.after(at + 1) - 1);
+            inside.outermost().map(move |it| at + 2 + it)
+        })
         .collect();
     all().any(|at| text.is(at, "select"))
         && all().any(|at| text.is(at, "from") && !arguments.contains(&at))

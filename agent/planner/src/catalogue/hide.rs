@@ -4,15 +4,15 @@
 
 use vt_sql::{
     Span,
+    splice::quoted,
     syntax::{
         NodeId, NodeKind, Operator,
         names::{Place as ConditionPlace, Source, TableId, Value},
     },
 };
 
-use super::edits::quoted;
 use super::literal;
-use super::query::{Rewriter, Side, Wanted};
+use super::query::{Operand, Rewriter, WantedName};
 use super::tables::{Listed, file_name};
 
 impl Rewriter<'_> {
@@ -89,13 +89,13 @@ impl Rewriter<'_> {
             let sides = self.tree.children(condition.node);
             let sides: Vec<_> = sides.map(|it| self.tree.bare(it)).collect();
             sides.iter().any(|it| is_owner(*it))
-                && sides.iter().any(|it| self.side(*it) == Side::Own)
+                && sides.iter().any(|it| self.side(*it) == Operand::Own)
         })
     }
 
     /// A column. Servers take the name of a table of `information_schema` in any case, and its schema before it; what stands in
     /// its place has one name.
-    pub fn column(&mut self, id: NodeId, wanted: Wanted) {
+    pub fn column(&mut self, id: NodeId, wanted: WantedName) {
         let names = self.path(id);
         let Some(last) = names.last() else {
             return;
@@ -105,7 +105,7 @@ impl Rewriter<'_> {
             Some(alias) => [&quoted(&alias)[..], b".", last.of(self.sql)].concat(),
             None => self.tree.span(id).of(self.sql).to_vec(),
         };
-        let changed = match wanted == Wanted::Keyspace && self.names_schema(id, 0) {
+        let changed = match wanted == WantedName::Keyspace && self.names_schema(id, 0) {
             true => {
                 let text = String::from_utf8_lossy(&text);
                 let (schema, keyspace) = (literal(self.place.schema), literal(self.place.keyspace));

@@ -3,7 +3,9 @@
 //! server can still use its indexes. Everywhere else the column's value is converted to the keyspace name.
 
 use vt_sql::{
-    LexOptions, Span, Statement, string_value,
+    LexOptions, Span, Statement,
+    splice::{Splices, quoted},
+    string_value,
     syntax::{
         Literal, Modes, NodeId, NodeKind, Operator, Problem, Tree,
         names::{Names, Owner, Source, TableId},
@@ -13,8 +15,7 @@ use vt_sql::{
 
 use crate::sharding::Refusal;
 
-use super::edits::{Edits, quoted};
-use super::tables::{Known, Listed, may_name_schema};
+use super::tables::{Listed, SchemaColumns, may_name_schema};
 use super::{Place, contains, literal, own_names, qualifiers};
 
 /// Names of columns that servers make of an expression have no more characters.
@@ -34,7 +35,7 @@ pub fn rewrite(
         return Ok(sql.to_vec());
     }
     let edits = edits(sql, from, options, modes, place)?;
-    Ok(edits.apply(sql))
+    Ok(edits.apply(sql).bytes)
 }
 
 /// Whether a query has to be read at all. The parser does not take everything that servers do.
@@ -61,12 +62,12 @@ pub fn explained(
     let query = query.map(|item| item.span.start);
     let mut edits = match query.filter(|from| asks(sql, *from, options)) {
         Some(from) => edits(sql, from, options, modes, place)?,
-        None => Edits::default(),
+        None => Splices::default(),
     };
     for span in qualifiers(sql, place, statement) {
         edits.replace(span, quoted(place.schema.as_bytes()));
     }
-    Ok(edits.apply(sql))
+    Ok(edits.apply(sql).bytes)
 }
 
 fn edits(
@@ -75,19 +76,19 @@ fn edits(
     options: &LexOptions,
     modes: Modes,
     place: &Place<'_>,
-) -> Result<Edits, Refusal> {
+) -> Result<Splices, Refusal> {
     let tree = parse_from(sql, from, options, modes).map_err(|error| match error.problem {
         Problem::Expected(_) => Refusal::Syntax(error.span.start),
         problem => Refusal::Construct(problem.to_string()),
     })?;
-    let names = Names::of(&tree, sql, &Known);
+    let names = Names::of(&tree, sql, &SchemaColumns);
     let mut rewriter = Rewriter {
         sql,
         options,
         place,
         tree: &tree,
         names: &names,
-        edits: Edits::default(),
+        edits: Splices::default(),
     };
     let root = tree.root();
     let has_into = tree
@@ -95,8 +96,8 @@ fn edits(
         .any(|id| tree.kind(id) == NodeKind::Into);
     // What stays with the client's data must not have the server's names.
     let wanted = match tree.kind(root) {
-        NodeKind::Query if !has_into => Wanted::Shown,
-        _ => Wanted::Keyspace,
+        NodeKind::Query if !has_into => WantedName::Shown,
+        _ => WantedName::Keyspace,
     };
     rewriter.walk(root, wanted);
     Ok(rewriter.edits)
@@ -104,7 +105,7 @@ fn edits(
 
 /// Whose names a value is to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum WantedName {
     /// The server's.
     Schema,
     /// As a column has them, for they are turned back where they are read: in the answer, or in the query around.
@@ -115,7 +116,7 @@ pub enum Wanted {
 
 /// What one side of a comparison is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum Operand {
     /// A column with names of schemas.
     Column,
     /// DATABASE()
@@ -130,11 +131,11 @@ pub struct Rewriter<'a> {
     pub place: &'a Place<'a>,
     pub tree: &'a Tree,
     pub names: &'a Names,
-    pub edits: Edits,
+    pub edits: Splices,
 }
 
 impl Rewriter<'_> {
-    fn walk(&mut self, id: NodeId, wanted: Wanted) {
+    fn walk(&mut self, id: NodeId, wanted: WantedName) {
         use NodeKind as K;
         use Operator as O;
         let inner = match self.tree.kind(id) {
@@ -146,7 +147,7 @@ impl Rewriter<'_> {
             K::Star => return self.star(id),
             K::Table => return self.table(id),
             K::Call { .. } if self.is_own_name(id) => {
-                if wanted != Wanted::Schema {
+                if wanted != WantedName::Schema {
                     let name = literal(self.place.keyspace);
                     self.edits.replace(self.tree.span(id), name);
                 }
@@ -169,8 +170,8 @@ impl Rewriter<'_> {
             | K::GroupBy { .. }
             | K::OrderBy
             | K::Sort { .. }
-            | K::PartitionBy => Wanted::Shown,
-            _ => Wanted::Keyspace,
+            | K::PartitionBy => WantedName::Shown,
+            _ => WantedName::Keyspace,
         };
         for child in self.tree.children(id) {
             self.walk(child, inner);
@@ -178,7 +179,7 @@ impl Rewriter<'_> {
     }
 
     /// A SELECT list. What is changed keeps the name that the client's text gives it.
-    fn items(&mut self, list: NodeId, wanted: Wanted) {
+    fn items(&mut self, list: NodeId, wanted: WantedName) {
         for item in self.tree.children(list) {
             let kind = self.tree.kind(item);
             let value = match kind {
@@ -189,7 +190,7 @@ impl Rewriter<'_> {
             self.walk(value.unwrap_or(item), wanted);
             let is_named = match kind {
                 NodeKind::Aliased | NodeKind::Star => true,
-                NodeKind::Column => wanted != Wanted::Keyspace,
+                NodeKind::Column => wanted != WantedName::Keyspace,
                 _ => false,
             };
             if !is_named && self.edits.count() > before {
@@ -231,48 +232,48 @@ impl Rewriter<'_> {
 
     fn compare_values(&mut self, operands: &[NodeId]) {
         let sides: Vec<_> = operands.iter().map(|it| self.side(*it)).collect();
-        let by_schema = sides.contains(&Side::Column) && !sides.contains(&Side::Other);
+        let by_schema = sides.contains(&Operand::Column) && !sides.contains(&Operand::Other);
         for (operand, side) in operands.iter().zip(sides) {
             match (by_schema, side) {
-                (false, _) => self.walk(*operand, Wanted::Keyspace),
-                (true, Side::Constant) => {
+                (false, _) => self.walk(*operand, WantedName::Keyspace),
+                (true, Operand::Constant) => {
                     let span = self.tree.span(self.tree.bare(*operand));
                     let value = string_value(span.of(self.sql), self.options);
                     if self.place.is_keyspace(&value) {
                         self.edits.replace(span, literal(self.place.schema));
                     }
                 }
-                (true, _) => self.walk(*operand, Wanted::Schema),
+                (true, _) => self.walk(*operand, WantedName::Schema),
             }
         }
     }
 
-    pub fn side(&self, id: NodeId) -> Side {
+    pub fn side(&self, id: NodeId) -> Operand {
         let id = self.tree.bare(id);
         match self.tree.kind(id) {
-            NodeKind::Column if self.names_schema(id, 0) => Side::Column,
-            NodeKind::Call { .. } if self.is_own_name(id) => Side::Own,
+            NodeKind::Column if self.names_schema(id, 0) => Operand::Column,
+            NodeKind::Call { .. } if self.is_own_name(id) => Operand::Own,
             // Others are numbers, or strings in another writing.
-            NodeKind::Literal(Literal::Text | Literal::Null) => Side::Constant,
+            NodeKind::Literal(Literal::Text | Literal::Null) => Operand::Constant,
             NodeKind::Quantified { .. } | NodeKind::Subquery | NodeKind::Query => {
                 let body = self.tree.children(id).find(|child| {
                     let kind = self.tree.kind(*child);
                     !matches!(kind, NodeKind::With { .. })
                 });
-                body.map_or(Side::Other, |body| self.side(body))
+                body.map_or(Operand::Other, |body| self.side(body))
             }
             NodeKind::Select { .. } => {
                 let list = self.tree.child(id, |kind| kind == NodeKind::SelectList);
                 let items: Vec<_> = list.map_or(Vec::new(), |it| self.tree.children(it).collect());
                 match items[..] {
                     [item] => match self.side(self.value_of(item)) {
-                        Side::Constant => Side::Other,
+                        Operand::Constant => Operand::Other,
                         side => side,
                     },
-                    _ => Side::Other,
+                    _ => Operand::Other,
                 }
             }
-            _ => Side::Other,
+            _ => Operand::Other,
         }
     }
 

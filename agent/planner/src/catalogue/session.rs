@@ -5,11 +5,11 @@ use vt_sql::{
     Kind, LexOptions, Span, TokenKind,
     cursor::{Cursor, Item},
     keyword::Keyword,
+    splice::{Splices, quoted},
     statements,
     syntax::{Modes, NodeKind, parse_from},
 };
 
-use super::edits::{Edits, quoted};
 use super::query::shortened;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub fn with_facts(
     modes: Modes,
     value: impl Fn(Fact) -> Option<String>,
 ) -> Option<Vec<u8>> {
-    let mut edits = Edits::default();
+    let mut edits = Splices::default();
     for statement in statements(sql, options).filter(|it| it.kind.computes_now()) {
         let mut cursor = Cursor::new(sql, statement.span.start, options).of_one_statement();
         let (mut starts, mut previous) = (Vec::new(), Keyword::None);
@@ -79,7 +79,7 @@ pub fn with_facts(
             }
         }
     }
-    (edits.count() > 0).then(|| edits.apply(sql))
+    (edits.count() > 0).then(|| edits.apply(sql).bytes)
 }
 
 /// The fact that begins with this token, and its whole text.

@@ -3,10 +3,10 @@
 use vt_sql::{
     LexOptions, Statement, TokenKind,
     cursor::{Cursor, Item},
+    splice::{Splices, quoted},
     string_value, unquote,
 };
 
-use super::edits::{Edits, quoted};
 use super::{Place, literal, own_names, qualifiers};
 
 /// What SHOW lists of all schemas: its words, and the columns with the schema and the name.
@@ -23,7 +23,7 @@ pub fn rewrite(
     place: &Place<'_>,
     statement: &Statement,
 ) -> Vec<u8> {
-    let mut edits = Edits::default();
+    let mut edits = Splices::default();
     for span in qualifiers(sql, place, statement) {
         edits.replace(span, quoted(place.schema.as_bytes()));
     }
@@ -52,11 +52,11 @@ pub fn rewrite(
         }
     }
     hide(sql, &items, place, &mut edits);
-    edits.apply(sql)
+    edits.apply(sql).bytes
 }
 
 /// Leaves out what other shards have.
-fn hide(sql: &[u8], items: &[Item], place: &Place<'_>, edits: &mut Edits) {
+fn hide(sql: &[u8], items: &[Item], place: &Place<'_>, edits: &mut Splices) {
     let is = |at: usize, word: &str| {
         let item = items.get(at);
         item.is_some_and(|it| it.span.of(sql).eq_ignore_ascii_case(word.as_bytes()))
@@ -93,9 +93,9 @@ pub fn with_name(
     place: &Place<'_>,
     statement: &Statement,
 ) -> Vec<u8> {
-    let mut edits = Edits::default();
+    let mut edits = Splices::default();
     for span in own_names(sql, statement.span.start, options) {
         edits.replace(span, literal(place.keyspace));
     }
-    edits.apply(sql)
+    edits.apply(sql).bytes
 }

@@ -2,7 +2,9 @@
 //! determines which server can answer.
 
 use vt_sql::{
-    LexOptions, Lexer, Span, TokenKind, string_value,
+    LexOptions, Lexer, Span, TokenKind,
+    splice::Splices,
+    string_value,
     syntax::{
         Literal, Modes, NodeId, NodeKind, Operator, Prefix, Tree,
         names::{Names, Source},
@@ -12,7 +14,6 @@ use vt_sql::{
 
 use crate::vitess::Like;
 
-use super::edits::Edits;
 use super::own_names;
 use super::tables::{Listed, may_name_schema};
 
@@ -74,7 +75,7 @@ impl Subject {
         }
         let own = own_names(sql, 0, question.options);
         let (mut is_portable, mut lists) = (own.is_empty(), Vec::new());
-        let mut edits = Edits::default();
+        let mut edits = Splices::default();
         for table in &Names::of(&tree, sql, &()).tables {
             let Source::Stored { schema, name } = table.source else {
                 is_portable &= !matches!(table.source, Source::Unclear { .. });
@@ -119,7 +120,7 @@ impl Subject {
             is_open,
             may_be_partial: is_open && is_tolerated,
             is_portable,
-            sql: edits.apply(sql),
+            sql: edits.apply(sql).bytes,
         })
     }
 

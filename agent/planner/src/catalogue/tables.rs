@@ -96,9 +96,9 @@ pub fn may_name_schema(column: &[u8]) -> bool {
 }
 
 /// What columns the tables have, as far as it matters here.
-pub struct Known;
+pub struct SchemaColumns;
 
-impl Columns for Known {
+impl Columns for SchemaColumns {
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
         let table = Listed::of(schema, table)?;
         // Of others nothing is known.

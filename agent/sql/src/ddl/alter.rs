@@ -1,13 +1,11 @@
-//! Reads DDL for what an online schema change needs: the tables that a statement changes, and the clauses of an ALTER
-//! TABLE with the columns that they rename or drop.
+//! An ALTER TABLE as an online schema change needs it: its clauses, and the columns that they rename or drop.
 
-use std::ops::Range;
-
-use super::words::Words;
+use super::clause::Action;
+use super::statement::{DdlStatement, ObjectKind, Operation};
 use crate::cursor::{Cursor, Item};
 use crate::options::LexOptions;
 use crate::splice::quoted_name;
-use crate::token::TokenKind;
+use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
 /// ALTER TABLE, or CREATE INDEX or DROP INDEX in the form of one.
@@ -25,90 +23,57 @@ pub struct TableChange {
     pub obstacle: Option<&'static str>,
 }
 
-/// Words after DROP that name something other than a column.
-const NOT_COLUMNS: &str = "INDEX KEY PRIMARY FOREIGN CHECK CONSTRAINT PARTITION";
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn table_at(words: &Words<'_>, at: usize) -> (Option<String>, String) {
-    let name = words.table_name(at);
-    let schema = (name > at).then(|| text(&words.name(at)));
-    (schema, text(&words.name(name)))
-}
-
-fn source(words: &Words<'_>, range: Range<usize>) -> Option<String> {
-    let items = words.items.get(range)?;
-    Some(text(
-        &words.sql[items.first()?.span.start..items.last()?.span.end],
-    ))
-}
-
 impl TableChange {
     /// None for any other statement, and for several statements.
     pub fn parse(sql: &str, options: &LexOptions) -> Option<Self> {
         let mut cursor = Cursor::new(sql.as_bytes(), 0, options);
-        let mut items: Vec<Item> = cursor.by_ref().collect();
+        let items: Vec<Item> = cursor.by_ref().collect();
         let is_end = |it: &Item| it.kind == TokenKind::Semicolon;
-        while items.pop_if(|it| is_end(it)).is_some() {}
-        if items.iter().any(is_end) {
+        if !items.iter().skip_while(|it| !is_end(it)).all(is_end) {
             return None;
         }
-        let words = Words {
-            sql: sql.as_bytes(),
-            items: &items,
-        };
-        if !(words.is(0, "ALTER") && words.is(1, "TABLE")) {
-            return Self::parse(&index_as_alter(&words)?, options);
+        let statement = DdlStatement::of_tokens(sql.as_bytes(), items);
+        if statement.operation != Operation::Alter || !statement.words().is(1, "TABLE") {
+            return Self::parse(&index_as_alter(&statement)?, options);
         }
-        let (schema, table) = table_at(&words, 2);
-        let range = words.table_name(2) + 1..items.len();
+        let (schema, table) = statement.names.first()?.texts();
         let mut change = Self {
             schema,
             table,
-            clauses: source(&words, range.clone())?,
+            clauses: text(&statement, statement.body().span()),
             ..Self::default()
         };
-        for clause in words.split(range) {
-            change.read_clause(&words, clause);
-        }
+        statement.actions().for_each(|it| change.follow(it));
         if sql.contains("/*!") || cursor.passed.intersects(Traits::UNCLEAR) {
             change.obstacle = Some("it contains a version comment");
         }
-        Some(change)
+        (!change.clauses.is_empty()).then_some(change)
     }
 
-    fn read_clause(&mut self, words: &Words<'_>, clause: Range<usize>) {
-        let at = clause.start;
-        let column = at + 1 + usize::from(words.is(at + 1, "COLUMN"));
-        let obstacle = if words.is_any(at, "ALGORITHM LOCK") {
-            "it chooses ALGORITHM or LOCK itself"
-        } else if words.is_any(at + 1, "PARTITION TABLESPACE") && !words.is_any(at, "CHANGE MODIFY")
-        {
-            "it works on partitions or tablespaces"
-        } else if clause
-            .clone()
-            .any(|it| words.is_any(it, "FOREIGN REFERENCES"))
-        {
-            "it changes a foreign key"
-        } else if words.is(at, "ORDER") {
-            "it sorts the table"
-        } else if words.is(at, "RENAME") && !words.is_any(at + 1, "COLUMN INDEX KEY") {
-            "it renames the table"
-        } else {
-            if words.is(at, "CHANGE") {
-                let names = (words.lowercase(column), words.lowercase(column + 1));
-                self.renamed.push(names);
-            } else if words.is(at, "RENAME") && words.is(at + 1, "COLUMN") {
-                let names = (words.lowercase(column), words.lowercase(column + 2));
-                self.renamed.push(names);
-            } else if words.is(at, "DROP") && !words.is_any(at + 1, NOT_COLUMNS) {
-                self.dropped.push(words.lowercase(column));
+    fn follow(&mut self, action: &Action) {
+        self.obstacle = Some(match action {
+            Action::Algorithm(_) | Action::Lock => "it chooses ALGORITHM or LOCK itself",
+            Action::AddPartition
+            | Action::DropPartition
+            | Action::TruncatePartition
+            | Action::ExchangePartition(_)
+            | Action::MaintainStorage => "it works on partitions or tablespaces",
+            _ if matches!(action, Action::DropForeignKey(_))
+                || !action.foreign_keys().is_empty() =>
+            {
+                "it changes a foreign key"
             }
-            return;
-        };
-        self.obstacle = Some(obstacle);
+            Action::OrderBy => "it sorts the table",
+            Action::RenameTable(_) => "it renames the table",
+            Action::Redefine(Some(from), to) => {
+                return self.renamed.push((from.lowercase(), to.name.lowercase()));
+            }
+            Action::RenameColumn(from, to) => {
+                return self.renamed.push((from.lowercase(), to.lowercase()));
+            }
+            Action::DropColumn(name) => return self.dropped.push(name.lowercase()),
+            _ => return,
+        });
     }
 
     /// The change as an ALTER TABLE without a schema, with options such as `ALGORITHM=INSTANT` if there are any.
@@ -128,62 +93,30 @@ impl TableChange {
 }
 
 /// `CREATE [UNIQUE] INDEX name ON table (columns)` or `DROP INDEX name ON table`.
-fn index_as_alter(words: &Words<'_>) -> Option<String> {
-    let index = 1 + usize::from(words.is_any(1, "UNIQUE FULLTEXT SPATIAL"));
-    if !words.is_any(0, "CREATE DROP") || !words.is(index, "INDEX") {
-        return None;
-    }
-    let end = words.items.len();
-    let on = (index + 2..end).find(|it| words.is(*it, "ON"))?;
-    let rest = words.table_name(on + 1) + 1;
-    let mut outside = words.outermost(rest..end);
-    let chosen = outside.find(|it| words.is_any(*it, "ALGORITHM LOCK"));
+fn index_as_alter(statement: &DdlStatement<'_>) -> Option<String> {
+    let verb = match (statement.operation, statement.object) {
+        (Operation::Create, ObjectKind::Index) => "ADD",
+        (Operation::Drop, ObjectKind::Index) => "DROP",
+        _ => return None,
+    };
+    let (table, words) = (statement.on.as_ref()?, statement.words());
+    let start = table.schema.as_ref().unwrap_or(&table.name).span.start;
+    let on = words.within(Span::new(0, start)).items.len() - 1;
     // As in ALTER TABLE, so that the choice is seen. Such a statement is run in its own words.
-    let choice = chosen.map_or("", |_| ", ALGORITHM=DEFAULT");
-    let verb = if words.is(0, "DROP") { "DROP" } else { "ADD" };
+    let choice = statement
+        .clauses
+        .get(1)
+        .map_or("", |_| ", ALGORITHM=DEFAULT");
     Some(format!(
         "ALTER TABLE {} {verb} {} {}{choice}",
-        source(words, on + 1..rest)?,
-        source(words, 1..on)?,
-        source(words, rest..chosen.unwrap_or(end)).unwrap_or_default()
+        text(statement, Span::new(start, table.name.span.end)),
+        text(statement, words.part(1..on).span()),
+        text(statement, statement.clauses.first()?.span)
     ))
 }
 
-/// The tables whose definition or rows a DDL statement may change, and those that it makes parents of a foreign key,
-/// each with its schema if one is named. Temporary tables are left out.
-pub fn changed_tables(sql: &[u8], options: &LexOptions) -> Vec<(Option<String>, String)> {
-    let items: Vec<Item> = Cursor::new(sql, 0, options).collect();
-    let words = Words { sql, items: &items };
-    let is_ddl = words.is_any(0, "ALTER CREATE DROP RENAME TRUNCATE");
-    if !is_ddl || words.is(1, "TEMPORARY") {
-        return Vec::new();
-    }
-    let is_list = words.is_any(0, "DROP RENAME") && words.is_any(1, "TABLE TABLES");
-    let is_of_table = words.is_any(1, "TABLE TABLES") || words.is(0, "TRUNCATE");
-    // An index or a trigger names its table after the first ON.
-    let mut all = 0..items.len();
-    let subject = all.find(|it| words.is_any(*it, "INDEX TRIGGER VIEW PROCEDURE FUNCTION EVENT"));
-    let on = subject
-        .filter(|it| !is_of_table && words.is_any(*it, "INDEX TRIGGER"))
-        .and_then(|_| all.find(|it| words.is(*it, "ON")));
-    let precedes_table = |at: &usize| {
-        Some(*at) == on
-            || is_of_table && words.is_any(*at, "TABLE TABLES TRUNCATE EXISTS REFERENCES")
-            || is_list && (words.symbol(*at) == b',' || words.is(*at, "TO"))
-            || is_of_table && !is_list && precedes_new_name(&words, *at)
-    };
-    let found = (0..items.len()).filter(precedes_table).map(|it| it + 1);
-    found
-        .filter(|at| items.get(*at).is_some_and(|it| it.kind.is_name()))
-        .filter(|at| !words.is_any(*at, "TABLE IF"))
-        .map(|at| table_at(&words, at))
-        .collect()
-}
-
-/// Whether the table's new name follows, in ALTER TABLE.
-fn precedes_new_name(words: &Words<'_>, at: usize) -> bool {
-    words.is(at, "RENAME") && !words.is_any(at + 1, "TO AS COLUMN INDEX KEY")
-        || words.is_any(at, "TO AS") && words.is(at.saturating_sub(1), "RENAME")
+fn text(statement: &DdlStatement<'_>, span: Span) -> String {
+    String::from_utf8_lossy(span.of(statement.words().sql)).into_owned()
 }
 
 #[cfg(test)]
@@ -240,41 +173,5 @@ mod tests {
         }
         let partitioned = parse("ALTER TABLE t PARTITION BY HASH (id) PARTITIONS 4");
         assert_eq!(partitioned.unwrap().obstacle, None);
-    }
-
-    #[test]
-    fn changed_tables_are_found() {
-        for (sql, tables) in [
-            ("TRUNCATE t", "t"),
-            ("TRUNCATE TABLE s.t", "s.t"),
-            (
-                "DROP TABLE IF EXISTS a, `b` /* generated by server */",
-                "a b",
-            ),
-            ("RENAME TABLE a TO b, c TO d", "a b c d"),
-            ("ALTER TABLE a ADD orders INT, ADD INDEX (x)", "a"),
-            ("ALTER TABLE a EXCHANGE PARTITION p WITH TABLE b", "a b"),
-            (
-                "CREATE TABLE IF NOT EXISTS a (x INT REFERENCES b (x) ON DELETE CASCADE)",
-                "a b",
-            ),
-            ("ALTER TABLE a RENAME KEY x TO y, RENAME TO s.b", "a s.b"),
-            ("CREATE TABLE a LIKE b", "a"),
-            (
-                "CREATE DEFINER=`u`@`%` TRIGGER g AFTER INSERT ON a FOR EACH ROW DO 0",
-                "a",
-            ),
-            ("CREATE INDEX i ON a (x)", "a"),
-            ("CREATE VIEW v AS SELECT 1 FROM a JOIN b ON c", ""),
-            ("DROP TEMPORARY TABLE a", ""),
-            ("ANALYZE TABLE a", ""),
-        ] {
-            let found = changed_tables(sql.as_bytes(), &LexOptions::default()).into_iter();
-            let names = found.map(|(schema, table)| match schema {
-                Some(schema) => format!("{schema}.{table}"),
-                None => table,
-            });
-            assert_eq!(Vec::from_iter(names).join(" "), tables, "{sql}");
-        }
     }
 }

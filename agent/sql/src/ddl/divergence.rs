@@ -1,13 +1,13 @@
 //! Finds an ALTER TABLE that would give replicas other values than the primary. MySQL replicates its text, and each
 //! server computes the rows by itself. MySQL refuses some such statements itself, such as `ADD c ... DEFAULT (UUID())`.
 
-use std::ops::Range;
-
+use super::clause::Action;
+use super::statement::DdlStatement;
 use super::words::Words;
+use crate::LexOptions;
 use crate::cursor::Cursor;
 use crate::splice::quoted_name;
 use crate::value::string;
-use crate::{LexOptions, TokenKind};
 
 /// Without a primary key, each server has the rows in its own order. Counters differ after a rollback.
 const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
@@ -17,7 +17,7 @@ const SETTING_ADVICE: &str =
     "is not replicated. Send the statement in a session that has not set it";
 
 /// One way in which servers could differ. It applies if all of its queries return a row.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Divergence {
     pub schema: Option<String>,
     pub table: String,
@@ -38,62 +38,40 @@ impl Divergence {
         let (words, mut found) = (Words { sql, items: &items }, Vec::new());
         for at in (0..items.len()).filter(|it| words.is(*it, "ALTER") && words.is(it + 1, "TABLE"))
         {
-            let end = (at..items.len()).find(|it| items[*it].kind == TokenKind::Semicolon);
-            let name = words.table_name(at + 2);
-            let text = |at| String::from_utf8_lossy(&words.name(at)).into_owned();
-            let is_temporary = (0..at).any(|it| {
-                words.is(it, "TEMPORARY") && (it + 2..it + 6).any(|it| text(it) == text(name))
-            });
-            let base = Self {
-                schema: (name > at + 2).then(|| text(at + 2)),
-                table: text(name),
-                is_deferred: at > 0,
-                session: None,
-                definition: None,
-                row: None,
-                reason: String::new(),
+            let statement = DdlStatement::of_tokens(sql, items[at..].to_vec());
+            let Some((schema, table)) = statement.names.first().map(|it| it.texts()) else {
+                continue;
             };
-            if !is_temporary {
-                let clauses = words.split(name + 1..end.unwrap_or(items.len()));
-                let is_copy = clauses
-                    .iter()
-                    .any(|it| words.is(it.start, "ALGORITHM") && words.is(it.end - 1, "COPY"));
-                for clause in clauses {
-                    found.extend(base.of_numbers(&words, &clause, is_copy));
-                    found.extend(base.of_expressions(&words, clause));
-                }
+            let is_table = |at| words.name(at) == table.as_bytes();
+            if (0..at).any(|it| words.is(it, "TEMPORARY") && (it + 2..it + 6).any(is_table)) {
+                continue;
+            }
+            let base = Self {
+                schema,
+                table,
+                is_deferred: at > 0,
+                ..Self::default()
+            };
+            let is_copy = statement
+                .actions()
+                .any(|it| matches!(it, Action::Algorithm(it) if it.lowercase() == "copy"));
+            for clause in &statement.clauses {
+                found.extend(base.of_numbers(&clause.action, is_copy));
+                found.extend(base.of_expressions(words.within(clause.span)));
             }
         }
         found.retain(|it| !it.is_deferred || it.session.is_none() && it.definition.is_none());
         found
     }
 
-    fn of_numbers(&self, words: &Words<'_>, clause: &Range<usize>, is_copy: bool) -> Vec<Self> {
-        let at = clause.start;
-        let first = at + 1 + usize::from(words.is(at + 1, "COLUMN"));
-        let is_other = words.is_any(
-            first,
-            "INDEX KEY UNIQUE PRIMARY FOREIGN CONSTRAINT CHECK FULLTEXT SPATIAL PARTITION",
-        );
-        let columns = match words.symbol(first) {
-            _ if is_other || !words.is_any(at, "ADD MODIFY CHANGE") => return Vec::new(),
-            b'(' => words.inside(first),
-            _ => first + usize::from(words.is(at, "CHANGE"))..clause.end,
-        };
-        let mut attributes = words
-            .split(columns)
-            .into_iter()
-            .flat_map(|it| words.outermost(it.start + 1..it.end));
-        if !attributes.any(|it| {
-            words.is_any(it, "AUTO_INCREMENT SERIAL")
-                && !words.is_any(it - 1, "AFTER REFERENCES CONSTRAINT")
-        }) {
+    fn of_numbers(&self, action: &Action, is_copy: bool) -> Vec<Self> {
+        if !action.columns().iter().any(|it| it.is_numbered) {
             return Vec::new();
         }
         let mut own = self.clone();
         own.reason = "each server would number its rows in another order. ".to_owned();
-        if !words.is(at, "ADD") {
-            let name = words.lowercase(first);
+        if let Action::Redefine(old_name, column) = action {
+            let name = old_name.as_ref().unwrap_or(&column.name).lowercase();
             let is_other = format!("column_name <> {}", string("utf8mb4", name.as_bytes()));
             own.definition = Some(format!(
                 "{IS_UNORDERED} AND SUM({IS_NUMBERED}) = 0 OR SUM({IS_NUMBERED} AND {is_other}) > 0"
@@ -117,9 +95,9 @@ impl Divergence {
         vec![own, first_id]
     }
 
-    fn of_expressions(&self, words: &Words<'_>, clause: Range<usize>) -> Vec<Self> {
+    fn of_expressions(&self, words: Words<'_>) -> Vec<Self> {
         if !words.is_any(
-            clause.start,
+            0,
             "ADD MODIFY CHANGE CONVERT FORCE ENGINE ALGORITHM DROP ORDER PARTITION",
         ) {
             return Vec::new();
@@ -131,7 +109,7 @@ impl Divergence {
         };
         let calls =
             |at: usize, names: &str| words.is_any(at, names) && words.symbol(at + 1) == b'(';
-        let each = clause.filter_map(|at| match words.symbol(at) {
+        let each = words.positions().filter_map(|at| match words.symbol(at) {
             b'/' => Some(setting("div_precision_increment")),
             _ if words.is(at, "WEEK") => Some(setting("default_week_format")),
             _ if calls(at, "PS_CURRENT_THREAD_ID PS_THREAD_ID") => Some(Self {

@@ -1,24 +1,56 @@
-//! The tokens of a DDL statement, which is not parsed into a tree.
+//! Indexed access to the tokens of a statement, or of a part of one. Reading past the end finds nothing.
 
 use std::ops::Range;
 
-use crate::cursor::{Cursor, Item};
-use crate::keyword::Keyword;
-use crate::options::LexOptions;
-use crate::token::TokenKind;
+use crate::cursor::Item;
+use crate::token::{Span, TokenKind};
 
-/// The tokens of a statement.
+/// A name or a value, without its quotes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Name {
+    pub span: Span,
+    pub bytes: Vec<u8>,
+}
+
+impl Name {
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.bytes).into_owned()
+    }
+
+    pub fn lowercase(&self) -> String {
+        self.text().to_lowercase()
+    }
+}
+
+/// `name` or `schema.name`
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectName {
+    pub schema: Option<Name>,
+    pub name: Name,
+}
+
+impl ObjectName {
+    pub fn texts(&self) -> (Option<String>, String) {
+        (self.schema.as_ref().map(Name::text), self.name.text())
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
 pub struct Words<'a> {
     pub sql: &'a [u8],
     pub items: &'a [Item],
 }
 
-impl Words<'_> {
+impl<'a> Words<'a> {
     pub fn is(&self, at: usize, word: &str) -> bool {
-        let item = self.items.get(at);
-        item.is_some_and(|it| {
+        self.items.get(at).is_some_and(|it| {
             it.kind == TokenKind::Word && it.span.of(self.sql).eq_ignore_ascii_case(word.as_bytes())
         })
+    }
+
+    /// Whether the token is one of these words, which are separated by spaces.
+    pub fn is_any(&self, at: usize, words: &str) -> bool {
+        words.split(' ').any(|it| self.is(at, it))
     }
 
     pub fn symbol(&self, at: usize) -> u8 {
@@ -30,30 +62,79 @@ impl Words<'_> {
         item.map_or(Vec::new(), |it| it.span.name_of(self.sql).into_owned())
     }
 
-    /// Whether the token is one of these words, which are separated by spaces.
-    pub fn is_any(&self, at: usize, words: &str) -> bool {
-        words.split(' ').any(|it| self.is(at, it))
-    }
-
     pub fn lowercase(&self, at: usize) -> String {
         String::from_utf8_lossy(&self.name(at)).to_lowercase()
     }
 
-    /// Where the name of the table stands that begins here, with or without a schema.
-    pub fn table_name(&self, at: usize) -> usize {
-        if self.symbol(at + 1) == b'.' {
-            at + 2
-        } else {
-            at
-        }
+    /// Any token but a symbol. A string counts, because the server may read the text under ANSI_QUOTES.
+    pub fn name_at(&self, at: usize) -> Option<Name> {
+        let span = self.items.get(at).filter(|it| it.symbol == 0)?.span;
+        let bytes = self.name(at);
+        Some(Name { span, bytes })
     }
 
-    /// The tokens of a range that are not within parentheses, and the opening ones.
-    pub fn outermost(&self, range: Range<usize>) -> impl Iterator<Item = usize> {
-        let mut depth = 0_usize;
-        range.filter(move |at| {
+    /// The value in `word value` or `word = value`.
+    pub fn value_after(&self, word: usize) -> Option<Name> {
+        self.name_at(word + 1 + usize::from(self.symbol(word + 1) == b'='))
+    }
+
+    /// Where the name of the table stands that begins here, with or without a schema.
+    pub fn table_name(&self, at: usize) -> usize {
+        at + 2 * usize::from(self.symbol(at + 1) == b'.')
+    }
+
+    pub fn object_name(&self, at: usize) -> Option<ObjectName> {
+        let last = self.table_name(at);
+        Some(ObjectName {
+            schema: self.name_at(at).filter(|_| last > at),
+            name: self.name_at(last)?,
+        })
+    }
+
+    pub fn positions(&self) -> Range<usize> {
+        0..self.items.len()
+    }
+
+    /// The first token that is one of these words.
+    pub fn find(&self, words: &str) -> Option<usize> {
+        self.positions().find(|at| self.is_any(*at, words))
+    }
+
+    /// The first token from here on that is none of these words.
+    pub fn skip(&self, at: usize, words: &str) -> usize {
+        at + (at..).take_while(|it| self.is_any(*it, words)).count()
+    }
+
+    /// From the first token to the last.
+    pub fn span(&self) -> Span {
+        let ends = self.items.first().zip(self.items.last());
+        ends.map_or(Span::default(), |it| {
+            Span::new(it.0.span.start, it.1.span.end)
+        })
+    }
+
+    pub fn part(&self, range: Range<usize>) -> Self {
+        let range = range.start..range.end.min(self.items.len());
+        let items = self.items.get(range).unwrap_or_default();
+        Self { items, ..*self }
+    }
+
+    pub fn rest(&self, from: usize) -> Self {
+        self.part(from..usize::MAX)
+    }
+
+    /// The tokens in a range of bytes.
+    pub fn within(&self, span: Span) -> Self {
+        let first = self.items.partition_point(|it| it.span.start < span.start);
+        self.part(first..self.items.partition_point(|it| it.span.end <= span.end))
+    }
+
+    /// The tokens that are not within parentheses, and the opening ones.
+    pub fn outermost(&self) -> impl Iterator<Item = usize> + use<'a> {
+        let (words, mut depth) = (*self, 0_usize);
+        self.positions().filter(move |at| {
             let is_outside = depth == 0;
-            match self.symbol(*at) {
+            match words.symbol(*at) {
                 b'(' => depth += 1,
                 b')' => depth = depth.saturating_sub(1),
                 _ => {}
@@ -62,99 +143,27 @@ impl Words<'_> {
         })
     }
 
-    /// What stands between the parenthesis here and the one that closes it.
-    pub fn inside(&self, open: usize) -> Range<usize> {
-        let next = self.outermost(open..self.items.len()).nth(1);
-        open + 1
-            ..next
-                .unwrap_or(self.items.len())
-                .saturating_sub(1)
-                .max(open + 1)
+    /// The token after this one; for an opening parenthesis, after the one that closes it.
+    pub fn after(&self, at: usize) -> usize {
+        let rest = self.rest(at);
+        at + rest.outermost().nth(1).unwrap_or(rest.items.len())
     }
 
-    /// The parts of a range between its commas.
-    pub fn split(&self, range: Range<usize>) -> Vec<Range<usize>> {
-        let commas = self
-            .outermost(range.clone())
-            .filter(|it| self.symbol(*it) == b',');
-        let mut start = range.start;
+    /// The parts between the outermost commas.
+    pub fn split(&self) -> Vec<Self> {
+        let commas = self.outermost().filter(|it| self.symbol(*it) == b',');
+        let mut start = 0;
         let parts = commas
-            .chain([range.end])
-            .map(|end| std::mem::replace(&mut start, end + 1)..end);
-        parts.filter(|it| !it.is_empty()).collect()
+            .chain([self.items.len()])
+            .map(|end| self.part(std::mem::replace(&mut start, end + 1)..end));
+        parts.filter(|it| !it.items.is_empty()).collect()
     }
 
-    /// What is defined. Nothing that may stand before the word is one of these, but for a definer behind a `=`.
-    pub fn thing(&self) -> Keyword {
-        use Keyword as K;
-        if self.is(0, "truncate") {
-            return K::Table;
-        }
-        let found = (1..self.items.len()).find(|at| {
-            let is_thing = matches!(
-                self.items[*at].keyword,
-                K::Table
-                    | K::Tables
-                    | K::View
-                    | K::Index
-                    | K::Trigger
-                    | K::Procedure
-                    | K::Function
-                    | K::Event
-            );
-            is_thing && self.symbol(at - 1) != b'='
-        });
-        match found.map(|at| self.items[at].keyword) {
-            Some(K::Tables) => K::Table,
-            found => found.unwrap_or(K::None),
-        }
+    /// The entries of the first list in parentheses.
+    pub fn list(&self) -> Vec<Self> {
+        let open = self.positions().find(|it| self.symbol(*it) == b'(');
+        open.map_or(Vec::new(), |it| {
+            self.part(it + 1..self.after(it) - 1).split()
+        })
     }
-
-    /// The tables that it names first, without their schema; and whether one of them is written without a schema.
-    pub fn tables(&self, thing: Keyword) -> (Vec<Vec<u8>>, bool) {
-        let word = match thing {
-            Keyword::Index => Keyword::On,
-            Keyword::Trigger => return (Vec::new(), false),
-            other => other,
-        };
-        let is_word = |item: &Item| {
-            item.keyword == word || word == Keyword::Table && item.keyword == Keyword::Tables
-        };
-        let mut at = match self.items.iter().position(is_word) {
-            Some(at) => at + 1,
-            None => 1,
-        };
-        while ["if", "not", "exists"].iter().any(|it| self.is(at, it)) {
-            at += 1;
-        }
-        let (mut tables, mut has_unqualified) = (Vec::new(), false);
-        while self.items.get(at).is_some_and(|it| it.kind.is_name()) {
-            if self.symbol(at + 1) == b'.' {
-                at += 2;
-            } else {
-                has_unqualified = true;
-            }
-            tables.push(self.name(at));
-            let continues =
-                self.symbol(at + 1) == b',' || self.is(0, "rename") && self.is(at + 1, "to");
-            if !continues {
-                break;
-            }
-            at += 2;
-        }
-        (tables, has_unqualified)
-    }
-}
-
-/// The first table that a definition names, without its schema.
-pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
-    let items: Vec<_> = Cursor::new(sql, 0, options).of_one_statement().collect();
-    let text = Words { sql, items: &items };
-    let thing = text.thing();
-    let has_table = matches!(thing, Keyword::Table | Keyword::View | Keyword::Index);
-    text.tables(thing)
-        .0
-        .into_iter()
-        .next()
-        .filter(|_| has_table)
 }

@@ -1,50 +1,19 @@
 //! Rewrites a CREATE or ALTER statement of a dump for a keyspace: removes the definer and the old host's file paths,
 //! switches to InnoDB, and replaces the database name with the keyspace's.
 
-use vt_sql::{Span, Statement, TokenKind};
+use vt_sql::ddl::{Action, ColumnDefinition, DdlStatement, ObjectKind, Operation, TableOption};
+use vt_sql::{Span, Statement, TokenKind, keyword::Keyword, splice::Splices};
 
-use super::{
-    Item, Settings, Severity,
-    session::nearest_collation,
-    words::{Words, edited, quoted},
-};
+use super::{Item, Settings, Severity, session::nearest_collation, text::quoted};
 
-/// The words with which a key or a constraint begins.
-const KEYS: &str = "primary unique key index constraint foreign fulltext spatial check";
 /// MySQL takes a default for these types only in parentheses.
 const LARGE_TYPES: &str =
     "tinytext text mediumtext longtext tinyblob blob mediumblob longblob json";
 
-/// In the order in which a parallel import makes them. Rows come after tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Thing {
-    Table,
-    /// Keys that a dump adds to a table afterwards.
-    Keys,
-    Function,
-    Procedure,
-    View,
-    Trigger,
-    Event,
-}
-
-impl Thing {
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Table => "table",
-            Self::Keys => "index",
-            Self::Function => "function",
-            Self::Procedure => "procedure",
-            Self::View => "view",
-            Self::Trigger => "trigger",
-            Self::Event => "event",
-        }
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definition {
-    pub thing: Thing,
+    /// ALTER TABLE counts as an index, because dumps use it to add keys. Rows come after tables.
+    pub thing: ObjectKind,
     pub name: String,
     /// Of an index or a trigger; otherwise the same as `name`.
     pub table: String,
@@ -67,39 +36,27 @@ pub struct Definition {
     pub differences: Vec<String>,
 }
 
-/// What a statement defines, and where its name stands.
-pub fn subject(words: &Words<'_>) -> Option<(Thing, usize)> {
-    use Thing::{Event, Function, Keys, Procedure, Table, Trigger, View};
-    let things = [Table, Keys, Function, Procedure, View, Trigger, Event];
-    let thing = |at| Some((things.into_iter().find(|it| words.is(at, it.word()))?, at));
-    let (thing, at) = (1..words.tokens.len()).find_map(thing)?;
-    let at = words.skip(at + 1, "if not exists");
-    match thing {
-        Table if words.is(0, "alter") => Some((Keys, at)),
-        _ => (words.is(0, "create") && !words.is(1, "temporary")).then_some((thing, at)),
-    }
-}
-
 /// A definition that is being rewritten.
 pub struct Rewrite<'a> {
-    words: &'a Words<'a>,
-    edits: Vec<(Span, String)>,
+    ddl: &'a DdlStatement<'a>,
+    edits: Splices,
     made: Definition,
     /// Why it cannot come.
     obstacle: Option<(Severity, String)>,
 }
 
 impl<'a> Rewrite<'a> {
-    /// Of the thing whose name is this token.
-    pub fn new(words: &'a Words<'a>, thing: Thing, name: usize, settings: &Settings) -> Self {
-        let is_of_table = thing <= Thing::Keys;
-        let has_target = thing == Thing::Trigger || (thing == Thing::Keys && words.is(0, "create"));
-        let on = (name..words.tokens.len()).find(|at| has_target && words.is(*at, "on"));
+    pub fn new(
+        ddl: &'a DdlStatement<'a>,
+        thing: ObjectKind,
+        name: String,
+        settings: &Settings,
+    ) -> Self {
         let made = Definition {
             thing,
-            name: words.name(name),
-            table: words.name(on.map_or(name, |on| words.qualified(on + 1).1)),
-            settings: if is_of_table {
+            table: ddl.on.as_ref().map_or(name.clone(), |it| it.name.text()),
+            name,
+            settings: if thing <= ObjectKind::Index {
                 settings.for_rows()
             } else {
                 settings.clone()
@@ -109,211 +66,193 @@ impl<'a> Rewrite<'a> {
             numbered: None,
             generated: Vec::new(),
             options_at: None,
-            affects_rows: thing == Thing::Trigger && words.is(name + 2, "insert"),
+            affects_rows: ddl
+                .trigger
+                .as_ref()
+                .is_some_and(|it| it.event == Keyword::Insert),
             involves_others: false,
             next_id: 0,
             differences: Vec::new(),
         };
         let mut rewrite = Self {
-            words,
-            edits: Vec::new(),
+            ddl,
+            edits: Splices::default(),
             made,
             obstacle: None,
         };
         match thing {
-            Thing::Table => rewrite.create_table(name + 1),
-            Thing::Keys if words.is(0, "alter") => rewrite.alter_table(name + 1),
-            Thing::Keys => {}
-            _ => rewrite.definer(name),
+            ObjectKind::Table => rewrite.create_table(),
+            ObjectKind::Index if ddl.operation == Operation::Alter => rewrite.alter_table(),
+            ObjectKind::Index => {}
+            _ => rewrite.definer(),
         }
+        ddl.options().for_each(|it| rewrite.option(it));
         rewrite.collations();
         rewrite
     }
 
-    fn replace(&mut self, first: usize, last: usize, text: &str) {
-        let span = Span::new(self.words.span(first).start, self.words.span(last).end);
-        self.edits.push((span, text.to_owned()));
+    fn definer(&mut self) {
+        if let Some((span, user)) = &self.ddl.definer {
+            self.edits.replace(*span, "");
+            self.made.differences.push(format!(
+                "objects with the definer {} will run with the rights of the importing user",
+                user.text()
+            ));
+        }
     }
 
-    fn definer(&mut self, name: usize) {
-        let words = self.words;
-        let Some(at) = (0..name).find(|at| words.is(*at, "definer") && words.is(at + 1, "="))
-        else {
-            return;
-        };
-        let has_host = words
-            .tokens
-            .get(at + 3)
-            .is_some_and(|it| it.kind == TokenKind::UserVariable);
-        let last = words.skip(at + 3 + usize::from(has_host), "( )") - 1;
-        self.replace(at, last, "");
-        let user = words.name(at + 2);
-        self.made.differences.push(format!(
-            "objects with the definer {user} will run with the rights of the importing user"
-        ));
-    }
-
-    /// `from`: the token after the table's name.
-    fn create_table(&mut self, from: usize) {
-        let words = self.words;
-        let has_list = words.is(from, "(") && !words.is(from + 1, "select like with");
-        let end = if has_list { words.after(from) } else { from };
-        let mut at = from;
-        while at + 1 < end {
-            if words.is(at, "( ,") && !words.is(at + 1, KEYS) {
-                self.column(at + 1);
-            }
-            at += 1;
-            while at + 1 < end && !words.is(at, ",") {
-                at = words.after(at);
+    fn create_table(&mut self) {
+        let ddl = self.ddl;
+        self.made.involves_others =
+            ddl.like.is_some() || ddl.query.as_ref().is_some_and(|it| it.may_read_tables);
+        self.made.options_at = ddl
+            .names
+            .first()
+            .filter(|_| ddl.like.is_none())
+            .map(|it| it.name.span.end);
+        for clause in &ddl.clauses {
+            match clause.action {
+                Action::Add(_) => self.made.options_at = Some(clause.span.end),
+                Action::SetDefaults(_) => self.made.options_at = None,
+                _ => {}
             }
         }
-        let source = (end..words.tokens.len()).find(|at| words.is(*at, "select like table"));
-        self.made.involves_others = source.is_some();
-        if !source.is_some_and(|at| words.is(at, "like")) {
-            self.made.options_at = Some(words.span(end - 1).end);
-        }
-        for at in end..source.unwrap_or(words.tokens.len()) {
-            self.option(at);
+        ddl.actions()
+            .flat_map(Action::columns)
+            .for_each(|it| self.column(it));
+    }
+
+    fn alter_table(&mut self) {
+        for action in self.ddl.actions() {
+            self.made.affects_rows |=
+                !(matches!(action, Action::Add(_)) && action.columns().is_empty());
+            self.made.involves_others |= matches!(
+                action,
+                Action::RenameTable(_)
+                    | Action::RenameColumn(..)
+                    | Action::RenameIndex
+                    | Action::ExchangePartition(_)
+            );
         }
     }
 
-    fn alter_table(&mut self, from: usize) {
-        let words = self.words;
-        let mut at = from;
-        while at < words.tokens.len() {
-            if at == from || words.is(at - 1, ",") {
-                self.made.affects_rows |= !(words.is(at, "add") && words.is(at + 1, KEYS));
-                self.made.involves_others |= words.is(at, "rename exchange");
-            }
-            at = words.after(at);
-        }
-        for at in from..words.tokens.len() {
-            self.option(at);
-        }
-    }
-
-    /// The column whose name is this token.
-    fn column(&mut self, first: usize) {
-        let (words, name) = (self.words, self.words.name(first));
-        if words.is(first + 1, "uuid inet4 inet6") {
+    fn column(&mut self, column: &ColumnDefinition) {
+        let (name, type_name) = (column.name.text(), column.type_name.to_lowercase());
+        if matches!(type_name.as_str(), "uuid" | "inet4" | "inet6") {
             let why = format!(
                 "MySQL has no type {}: make column {name} a VARCHAR in the dump",
-                words.name(first + 1)
+                column.type_name
             );
             self.obstacle = Some((Severity::Obstacle, why));
         }
-        let mut at = first + 1;
-        while at < words.tokens.len() && !words.is(at, ", )") {
-            if words.is(at, "as") {
-                self.made.generated.push(name.clone());
-            } else if words.is(at, "auto_increment serial") {
-                self.made.numbered = Some(name.clone());
-            } else if words.is(at, "default") {
-                self.column_default(first, at + 1);
-            }
-            at = words.after(at);
+        self.made
+            .generated
+            .extend(column.is_generated.then(|| name.clone()));
+        if column.is_numbered {
+            self.made.numbered = Some(name.clone());
+        }
+        if let Some(default) = column.default {
+            self.column_default(&type_name, default);
         }
         self.made.columns.push(name);
     }
 
     /// MariaDB writes defaults without the parentheses that MySQL needs.
-    fn column_default(&mut self, column: usize, value: usize) {
-        let words = self.words;
-        let is_call = words.kind(value) == Some(TokenKind::Word) && words.is(value + 1, "(");
-        let is_clock = words.is(column + 1, "timestamp datetime")
-            && words.is(value, "current_timestamp now localtime localtimestamp");
-        let is_string = matches!(words.kind(value), Some(TokenKind::Text | TokenKind::Hex));
-        let last = if is_call && !is_clock && !words.is(value, "check as") {
-            words.after(value + 1) - 1
-        } else if is_string && words.is(column + 1, LARGE_TYPES) {
-            value
-        } else {
-            return;
+    fn column_default(&mut self, type_name: &str, default: Span) {
+        let value = self.ddl.words().within(default);
+        let is_clock = matches!(type_name, "timestamp" | "datetime")
+            && value.is_any(0, "current_timestamp now localtime localtimestamp");
+        let needs_parentheses = match value.items.first().map(|it| it.kind) {
+            Some(TokenKind::Word) => {
+                value.symbol(1) == b'(' && !is_clock && !value.is_any(0, "check as")
+            }
+            Some(TokenKind::Text | TokenKind::Hex) => {
+                LARGE_TYPES.split(' ').any(|it| it == type_name)
+            }
+            _ => false,
         };
-        let (start, end) = (words.span(value).start, words.span(last).end);
-        self.edits.push((Span::new(start, start), "(".to_owned()));
-        self.edits.push((Span::new(end, end), ")".to_owned()));
-        self.made.differences.push(format!(
-            "column defaults of table {} become expressions in parentheses",
-            self.made.name
-        ));
+        if needs_parentheses {
+            self.edits.insert(default.start, "(");
+            self.edits.insert(default.end, ")");
+            self.made.differences.push(format!(
+                "column defaults of table {} become expressions in parentheses",
+                self.made.name
+            ));
+        }
     }
 
+    /// Expressions and the bodies of programs have them too.
     fn collations(&mut self) {
-        let words = self.words;
-        for at in (0..words.tokens.len()).filter(|at| words.is(*at, "collate")) {
-            let value = words.skip(at + 1, "=");
-            let name = words.name(value);
-            if let Some(nearest) = nearest_collation(&name) {
-                self.replace(value, value, nearest);
-                self.made.differences.push(other_collation(&name, nearest));
+        let words = self.ddl.words();
+        let clauses = words.positions().filter(|at| words.is(*at, "collate"));
+        for name in clauses.filter_map(|at| words.value_after(at)) {
+            if let Some(nearest) = nearest_collation(&name.text()) {
+                self.edits.replace(name.span, nearest);
+                self.made
+                    .differences
+                    .push(other_collation(&name.text(), nearest));
             }
         }
     }
 
-    fn option(&mut self, at: usize) {
-        let (words, table) = (self.words, self.made.name.clone());
-        let value = words.skip(at + 1, "=");
-        if words.is(at, "engine")
-            && words.is(value, "myisam aria memory heap csv archive rocksdb tokudb")
-        {
-            self.replace(value, value, "InnoDB");
-            self.made.differences.push(format!(
-                "table {table} becomes InnoDB; it was {}",
-                words.name(value)
-            ));
-        } else if words.is(at, "engine") && value > at + 1 && !words.is(value, "innodb") {
-            let why = format!(
-                "the engine {} cannot be converted to InnoDB",
-                words.name(value)
-            );
-            self.obstacle = Some((Severity::LeftOut, why));
-        } else if words.is(at, "charset character collate") {
-            self.made.options_at = None;
-        } else if words.is(at, "auto_increment") {
-            self.made.next_id = words.name(value).parse().unwrap_or(self.made.next_id);
-        } else if (words.is(at, "row_format") && words.is(value, "fixed page"))
-            || (words.is(at, "page_checksum transactional") && value > at + 1)
-        {
-            self.replace(at, value, "");
-        } else if (words.is(at, "tablespace")
-            && !words.is(at - 1, "add column modify change drop after to ("))
-            || (words.is(at, "directory") && words.is(at - 1, "data index"))
-        {
-            self.replace(at - usize::from(words.is(at, "directory")), value, "");
-            self.made.differences.push(format!(
-                "table {table} will be stored in its own file in the data directory"
-            ));
+    fn option(&mut self, option: &TableOption) {
+        let (table, value) = (&self.made.name, option.value.text());
+        let is = |values: &str| self.ddl.words().within(option.value.span).is_any(0, values);
+        match option.name {
+            "ENGINE" if is("myisam aria memory heap csv archive rocksdb tokudb") => {
+                self.edits.replace(option.value.span, "InnoDB");
+                let text = format!("table {table} becomes InnoDB; it was {value}");
+                self.made.differences.push(text);
+            }
+            "ENGINE" if option.has_equals_sign && !is("innodb") => {
+                let why = format!("the engine {value} cannot be converted to InnoDB");
+                self.obstacle = Some((Severity::LeftOut, why));
+            }
+            "AUTO_INCREMENT" => self.made.next_id = value.parse().unwrap_or(self.made.next_id),
+            "ROW_FORMAT" if is("fixed page") => self.edits.replace(option.span, ""),
+            "PAGE_CHECKSUM" | "TRANSACTIONAL" if option.has_equals_sign => {
+                self.edits.replace(option.span, "")
+            }
+            "TABLESPACE" | "DIRECTORY" => {
+                self.edits.replace(option.span, "");
+                self.made.differences.push(format!(
+                    "table {table} will be stored in its own file in the data directory"
+                ));
+            }
+            _ => {}
         }
     }
 
     /// Puts the keyspace where the old database is named.
     pub fn rename(&mut self, statement: &Statement, database: &str, keyspace: &str) {
-        let words = self.words;
-        for at in (0..words.tokens.len()).filter(|at| words.is(at + 1, ".")) {
+        let words = self.ddl.words();
+        for at in words.positions().filter(|at| words.symbol(at + 1) == b'.') {
+            let is = |at, name: &str| words.name_at(at).is_some_and(|it| it.text() == name);
             // With two parts only, the first may be a table that is called like its database.
-            let is_schema = statement.schemas.contains(&words.span(at))
-                || words.is(at + 3, ". (")
-                || words.name(at + 2) == self.made.name
+            let is_schema = statement.schemas.contains(&words.items[at].span)
+                || b".(".contains(&words.symbol(at + 3))
+                || is(at + 2, &self.made.name)
                     && words.is(at.saturating_sub(1), self.made.thing.word());
-            if is_schema && words.name(at) == database {
-                self.replace(at, at, &quoted(keyspace));
+            if is_schema && is(at, database) {
+                self.edits.replace(words.items[at].span, quoted(keyspace));
             }
         }
     }
 
-    pub fn finish(mut self) -> Item {
+    pub fn finish(mut self, statement: &Statement) -> Item {
         if let Some((severity, why)) = self.obstacle {
             return Item::Remark(severity, format!("table {}: {why}", self.made.name));
         }
-        let sql = self.words.sql;
+        // Only the first statement of a text is parsed.
+        self.made.involves_others |=
+            self.made.thing <= ObjectKind::Index && statement.rest.is_some();
+        let sql = self.ddl.words().sql;
         // The edits before that position move it.
-        self.made.options_at = self.made.options_at.map(|at| {
-            let before = self.edits.iter().filter(|(span, _)| span.end <= at);
-            edited(&sql[..at], before.cloned().collect()).len()
-        });
-        self.made.sql = edited(sql, self.edits);
+        self.made.options_at = self
+            .made
+            .options_at
+            .map(|at| self.edits.within(sql, Span::new(0, at)).bytes.len());
+        self.made.sql = self.edits.apply(sql).bytes;
         Item::Definition(self.made)
     }
 }

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vt_sql::ddl::{DdlStatement, ObjectKind, Operation};
+
 use super::{
-    Definition, Dump, Effect, Item, Rows, Settings, Step, Thing,
-    defaults::Defaults,
-    words::{Words, names},
+    Definition, Dump, DumpStep, Effect, Item, Rows, Settings, defaults::Defaults, text::names,
 };
 
 /// What the statements so far mean for those that follow.
@@ -72,21 +72,21 @@ impl Order {
         let (thing, table) = (definition.thing, &definition.table);
         let named = names(&definition.sql, &definition.settings.options());
         let refers_to_altered = !self.altered.is_disjoint(&named);
-        if thing == Thing::View && selects_all(definition) {
+        if thing == ObjectKind::View && selects_all(definition) {
             self.expanded.extend(named.iter().cloned());
         }
         self.names.extend(named);
-        if thing == Thing::Table {
+        if thing == ObjectKind::Table {
             if self.created.insert(table.clone()) && self.filled.contains(table) {
                 self.early.insert(table.clone());
             }
             if definition.numbered.is_some() || !definition.generated.is_empty() {
                 self.special.insert(table.clone(), definition.clone());
             }
-        } else if thing == Thing::Keys {
+        } else if thing == ObjectKind::Index {
             self.altered.insert(table.clone());
         }
-        if definition.affects_rows && thing == Thing::Trigger {
+        if definition.affects_rows && thing == ObjectKind::Trigger {
             let name = &definition.name;
             let why =
                 format!("trigger {name} is created before rows of {table} and fires for them");
@@ -101,7 +101,7 @@ impl Order {
                 ));
             }
         }
-        (definition.involves_others || (thing == Thing::Table && refers_to_altered))
+        (definition.involves_others || (thing == ObjectKind::Table && refers_to_altered))
             .then(|| format!("the definition of {table} depends on the statements before it"))
     }
 
@@ -122,12 +122,13 @@ impl Order {
         }
     }
 
-    fn empty(&mut self, step: &Step) -> Option<String> {
+    fn empty(&mut self, step: &DumpStep) -> Option<String> {
         if let Some(table) = step.names.intersection(&self.filled).next() {
             return Some(format!("{table} is emptied after rows were inserted"));
         }
         // DELETE keeps the AUTO_INCREMENT counter.
-        if !Words::new(&step.sql, &step.settings.options(), 1).is(0, "truncate") {
+        if DdlStatement::parse(&step.sql, &step.settings.options()).operation != Operation::Truncate
+        {
             return None;
         }
         self.untruncated
@@ -137,7 +138,7 @@ impl Order {
         Some(format!("TRUNCATE resets the AUTO_INCREMENT of {table}"))
     }
 
-    fn step(&mut self, step: &Step) -> Option<String> {
+    fn step(&mut self, step: &DumpStep) -> Option<String> {
         self.names.extend(step.names.iter().cloned());
         match &step.effect {
             Effect::Session => None,
@@ -153,7 +154,7 @@ impl Order {
                 step.summary()
             )),
             Effect::Truncate => self.empty(step),
-            Effect::Drop(Thing::Table) => {
+            Effect::Drop(ObjectKind::Table) => {
                 let mut dropped = step.names.iter();
                 let table =
                     dropped.find(|it| self.created.contains(*it) && self.filled.contains(*it));
@@ -167,9 +168,13 @@ impl Order {
 }
 
 fn selects_all(view: &Definition) -> bool {
-    let words = Words::new(&view.sql, &view.settings.options(), usize::MAX);
-    (1..words.tokens.len())
-        .any(|at| words.is(at, "*") && words.is(at - 1, "select distinct all , ."))
+    let statement = DdlStatement::parse(&view.sql, &view.settings.options());
+    let words = statement.words();
+    let precedes =
+        |at| words.is_any(at, "select distinct all") || b",.".contains(&words.symbol(at));
+    words
+        .positions()
+        .any(|at| words.symbol(at + 1) == b'*' && precedes(at))
 }
 
 /// Says so if the server chooses a value of the AUTO_INCREMENT `column` for one of these rows. A parallel import would get other
@@ -202,7 +207,7 @@ impl Dump {
             })?;
             // As if the next file had a session of its own, but for user variables.
             let reset = b"SET autocommit = 1, foreign_key_checks = 1";
-            let reset = Step::new(Effect::Session, &Settings::default(), reset);
+            let reset = DumpStep::new(Effect::Session, &Settings::default(), reset);
             if !is_heard || !send(Item::Step(reset), format!("the end of {path}")) {
                 break;
             }
@@ -214,7 +219,7 @@ impl Dump {
 /// DROP and TRUNCATE run only for what the dump itself has made or filled: what was in the keyspace before stays.
 fn is_run(item: &Item, touched: &mut BTreeSet<String>) -> bool {
     match item {
-        Item::Definition(it) if it.thing == Thing::Table => touched.extend([it.name.clone()]),
+        Item::Definition(it) if it.thing == ObjectKind::Table => touched.extend([it.name.clone()]),
         Item::Definition(it) => touched.extend(names(&it.sql, &it.settings.options())),
         Item::Rows(it) => touched.extend([it.table.clone()]),
         Item::Step(it) if matches!(it.effect, Effect::Drop(_) | Effect::Truncate) => {

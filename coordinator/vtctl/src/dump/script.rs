@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 
 use vt_sql::{
     Assignment, Kind, LexOptions, Plan, Scope, Span, Statement, TokenKind, Traits, classify,
+    cursor::Cursor,
+    ddl::{Action, DdlStatement, Name, ObjectKind, Operation, Words},
+    splice::Splices,
     summarize,
 };
 
 use super::{
-    Dump, Effect, Item, Rows, Severity, Step, Thing,
-    definition::{Rewrite, other_collation, subject},
+    Dump, DumpStep, Effect, Item, Rows, Severity,
+    definition::{Rewrite, other_collation},
     session::{Session, nearest_collation},
-    words::{Words, code, edited, names, quoted},
+    text::{code, names, quoted},
 };
 
 /// Tokens of an INSERT up to the name of its table, at most.
@@ -58,23 +61,25 @@ impl Script<'_> {
         wants: &mut dyn FnMut(&str) -> bool,
     ) -> Result<Vec<Item>, String> {
         let options = self.session.settings.options();
-        let head = Words::new(sql, &options, HEAD_TOKENS);
-        if head.is(0, "insert replace") {
+        let mut items = Vec::with_capacity(HEAD_TOKENS);
+        items.extend(Cursor::new(sql, 0, &options).take(HEAD_TOKENS));
+        let head = Words { sql, items: &items };
+        if head.is_any(0, "insert replace") {
             self.session.note_write();
             return self.rows(&head, &options, wants);
         }
         let statement = classify(sql, &options);
         self.session.follow(&statement);
         let name = |span: &Span| String::from_utf8_lossy(&span.name_of(sql)).into_owned();
-        let words = || Words::new(sql, &options, usize::MAX);
+        let ddl = || DdlStatement::parse(sql, &options);
         match &statement.kind {
             Kind::Set(assignments) => return self.set(&statement, assignments, sql),
-            Kind::Use { .. } => self.database = Some(head.name(1)),
+            Kind::Use { database } => self.database = Some(name(database)),
             Kind::CreateDatabase { name: span, .. } | Kind::AlterDatabase { name: Some(span) } => {
-                return Ok(self.defaults(name(span), &words()));
+                return Ok(self.defaults(name(span), &ddl()));
             }
             Kind::AlterDatabase { name: None } => {
-                return Ok(self.defaults(self.database.clone().unwrap_or_default(), &words()));
+                return Ok(self.defaults(self.database.clone().unwrap_or_default(), &ddl()));
             }
             Kind::DropDatabase { name: span, .. } => {
                 return Ok(vec![Item::DropDatabase(name(span))]);
@@ -96,7 +101,7 @@ impl Script<'_> {
             Kind::Rollback(_) | Kind::RollbackToSavepoint { .. } => {
                 return Ok(self.of_session(Effect::Change, sql));
             }
-            Kind::Administration if head.is(0, "binlog import") => {
+            Kind::Administration if head.is_any(0, "binlog import") => {
                 return Err(foreign(sql, &options));
             }
             Kind::Empty
@@ -113,7 +118,8 @@ impl Script<'_> {
             | Kind::Deallocate { .. }
                 if sql.starts_with(b"/*!") => {}
             Kind::Select if statement.is_read_only() => {}
-            Kind::Ddl | Kind::Delete => return self.change(&statement, &words()),
+            Kind::Ddl => return self.change(&statement, &ddl()),
+            Kind::Delete => return self.delete(&head),
             Kind::Select | Kind::Update | Kind::Do | Kind::Call => {
                 return self.step(Effect::Change, sql, None);
             }
@@ -124,7 +130,7 @@ impl Script<'_> {
 
     /// A step that names no table, and so belongs to no database.
     fn of_session(&self, effect: Effect, sql: &[u8]) -> Vec<Item> {
-        let step = || Item::Step(Step::new(effect, &self.session.settings, sql));
+        let step = || Item::Step(DumpStep::new(effect, &self.session.settings, sql));
         Vec::from_iter(self.has_order.then(step))
     }
 
@@ -170,15 +176,13 @@ impl Script<'_> {
     }
 
     /// Of CREATE and ALTER DATABASE.
-    fn defaults(&self, database: String, words: &Words<'_>) -> Vec<Item> {
-        let value = |keywords: &str| {
-            let at = (2..words.tokens.len()).rfind(|at| words.is(*at, keywords))?;
-            Some(words.name(words.skip(at + 1, "=")))
-        };
-        let (charset, mut collation) = (value("set charset"), value("collate"));
-        let Some(last) = collation.clone().or(charset.clone()) else {
+    fn defaults(&self, database: String, ddl: &DdlStatement<'_>) -> Vec<Item> {
+        let Some(Action::SetDefaults(encoding)) = ddl.actions().next() else {
             return Vec::new();
         };
+        let charset = encoding.charset.as_ref().map(Name::text);
+        let mut collation = encoding.collation.as_ref().map(Name::text);
+        let last = collation.clone().or(charset.clone()).unwrap_or_default();
         if !database.is_empty() && !self.dump.takes(Some(&database)) {
             return Vec::new();
         }
@@ -202,34 +206,52 @@ impl Script<'_> {
         items
     }
 
-    /// DDL and DELETE.
-    fn change(&self, statement: &Statement, words: &Words<'_>) -> Result<Vec<Item>, String> {
-        use Thing::{Event, Function, Procedure, Table, Trigger, View};
-        let things = [Table, Function, Procedure, View, Trigger, Event];
-        let thing = things.into_iter().find(|it| words.is(1, it.word()));
-        let thing = thing.or(words.is(1, "tables").then_some(Table));
-        let is_whole_table = words.is(1, "from") && words.qualified(2).1 + 1 == words.tokens.len();
-        let (effect, first) = match thing {
-            Some(thing) if words.is(0, "drop") => (Effect::Drop(thing), words.skip(2, "if exists")),
-            _ if words.is(0, "truncate") => (Effect::Truncate, words.skip(1, "table")),
-            _ if words.is(0, "delete") && is_whole_table => (Effect::Truncate, 2),
-            _ if words.is(0, "drop") && words.is(1, "sequence") => return Ok(Vec::new()),
-            _ if words.is(0, "create") && !words.is(1, "temporary") => {
-                return self.definition(statement, words);
-            }
-            Some(Table) if words.is(0, "alter") => return self.definition(statement, words),
-            _ => return self.step(Effect::Change, words.sql, None),
+    fn change(&self, statement: &Statement, ddl: &DdlStatement<'_>) -> Result<Vec<Item>, String> {
+        let words = ddl.words();
+        let remove = |effect| {
+            let targets = match statement.rest {
+                // Under another DELIMITER, one text may hold several statements.
+                Some(_) => names(words.sql, &self.session.settings.options()),
+                None => ddl.names.iter().map(|it| it.name.text()).collect(),
+            };
+            self.remove(effect, words.sql, targets)
         };
+        let is_object = !matches!(ddl.object, ObjectKind::Database | ObjectKind::Other);
+        match ddl.operation {
+            _ if ddl.is_temporary => self.step(Effect::Change, words.sql, None),
+            Operation::Drop if words.is(1, "sequence") => Ok(Vec::new()),
+            Operation::Drop if is_object && ddl.object != ObjectKind::Index => {
+                remove(Effect::Drop(ddl.object))
+            }
+            Operation::Truncate => remove(Effect::Truncate),
+            Operation::Create if is_object => self.definition(statement, ddl, ddl.object),
+            Operation::Create => Err(foreign(words.sql, &self.session.settings.options())),
+            Operation::Alter if words.is(1, "table") => {
+                self.definition(statement, ddl, ObjectKind::Index)
+            }
+            _ => self.step(Effect::Change, words.sql, None),
+        }
+    }
+
+    fn delete(&self, head: &Words<'_>) -> Result<Vec<Item>, String> {
+        let is_whole_table = head.is(1, "from") && head.table_name(2) + 1 == head.items.len();
+        match head.object_name(2).filter(|_| is_whole_table) {
+            Some(table) => self.remove(Effect::Truncate, head.sql, [table.name.text()].into()),
+            None => self.step(Effect::Change, head.sql, None),
+        }
+    }
+
+    /// A statement that drops or empties these objects.
+    fn remove(
+        &self,
+        effect: Effect,
+        sql: &[u8],
+        targets: BTreeSet<String>,
+    ) -> Result<Vec<Item>, String> {
         if !self.has_order {
             return Ok(Vec::new());
         }
-        let is_target = |at: &usize| !words.is(*at, ", .") && !words.is(at + 1, ".");
-        let targets = (first..words.tokens.len()).filter(is_target);
-        self.step(
-            effect,
-            words.sql,
-            Some(targets.map(|at| words.name(at)).collect()),
-        )
+        self.step(effect, sql, Some(targets))
     }
 
     /// A statement that runs as it is, with the keyspace in place of its database. `targets`: what it drops or empties.
@@ -241,12 +263,12 @@ impl Script<'_> {
     ) -> Result<Vec<Item>, String> {
         let options = self.session.settings.options();
         let statement = classify(sql, &options);
-        let (mut databases, mut edits) = (BTreeSet::new(), Vec::new());
+        let (mut databases, mut edits) = (BTreeSet::new(), Splices::default());
         for span in &statement.schemas {
             let name = String::from_utf8_lossy(&span.name_of(sql)).into_owned();
             if !name.eq_ignore_ascii_case("information_schema") {
                 databases.insert(name);
-                edits.push((*span, quoted(&self.dump.keyspace)));
+                edits.replace(*span, quoted(&self.dump.keyspace));
             }
         }
         // It may also name tables without their database.
@@ -265,27 +287,34 @@ impl Script<'_> {
         if let Plan::Refuse(why) = Plan::unsharded(&statement) {
             return Err(why.to_string());
         }
-        items.push(Item::Step(Step {
+        items.push(Item::Step(DumpStep {
             effect,
             settings: self.session.settings.clone(),
-            sql: edited(sql, edits),
+            sql: edits.apply(sql).bytes,
             names: targets.unwrap_or_else(|| names(sql, &options)),
         }));
         Ok(items)
     }
 
-    fn definition(&self, statement: &Statement, words: &Words<'_>) -> Result<Vec<Item>, String> {
+    fn definition(
+        &self,
+        statement: &Statement,
+        ddl: &DdlStatement<'_>,
+        thing: ObjectKind,
+    ) -> Result<Vec<Item>, String> {
         let settings = &self.session.settings;
-        let (thing, at) = subject(words).ok_or_else(|| foreign(words.sql, &settings.options()))?;
-        let (database, name) = words.qualified(at);
+        let Some(name) = ddl.names.first() else {
+            return Err(foreign(ddl.words().sql, &settings.options()));
+        };
+        let (database, name) = name.texts();
         let database = database.or_else(|| self.database.clone());
         let mut items: Vec<Item> = database.iter().cloned().map(Item::Database).collect();
-        if self.dump.takes(database.as_ref()) && !words.is(name + 1, "disable enable") {
-            let mut rewrite = Rewrite::new(words, thing, name, settings);
+        if self.dump.takes(database.as_ref()) && !ddl.body().is_any(0, "disable enable") {
+            let mut rewrite = Rewrite::new(ddl, thing, name, settings);
             if let Some(database) = &database {
                 rewrite.rename(statement, database, &self.dump.keyspace);
             }
-            items.push(rewrite.finish());
+            items.push(rewrite.finish(statement));
         }
         Ok(items)
     }
@@ -297,15 +326,17 @@ impl Script<'_> {
         wants: &mut dyn FnMut(&str) -> bool,
     ) -> Result<Vec<Item>, String> {
         let first = head.skip(1, "low_priority delayed high_priority ignore into");
-        let (named, name) = head.qualified(first);
+        let Some(name) = head.object_name(first) else {
+            return Err(foreign(head.sql, options));
+        };
+        let (named, table) = name.texts();
         let database = named.or_else(|| self.database.clone());
         let mut items: Vec<Item> = database.iter().cloned().map(Item::Database).collect();
-        let table = head.name(name);
         if !self.dump.takes(database.as_ref()) || !wants(&table) {
             return Ok(items);
         }
         let meets_duplicates = head.is(0, "replace") || (1..first).any(|at| head.is(at, "ignore"));
-        let rest = &head.sql[head.span(name).end..];
+        let rest = &head.sql[name.name.span.end..];
         let plain = values(rest, options, self.has_order);
         match plain.filter(|_| self.has_distinct_rows || !meets_duplicates) {
             Some((columns, values, count)) => items.push(Item::Rows(Rows {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use vt_sql::summarize;
+use vt_sql::{ddl::ObjectKind, summarize};
 
-use super::{Settings, Thing};
+use super::Settings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// BEGIN, COMMIT and most of SET: plain rows are the same without it.
     Session,
-    Drop(Thing),
+    Drop(ObjectKind),
     /// TRUNCATE, and DELETE of all rows.
     Truncate,
     /// REPLACE, INSERT IGNORE, INSERT ... SELECT and the like, into this table.
@@ -20,7 +20,7 @@ pub enum Effect {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct DumpStep {
     pub effect: Effect,
     pub settings: Settings,
     pub sql: Vec<u8>,
@@ -28,7 +28,7 @@ pub struct Step {
     pub names: BTreeSet<String>,
 }
 
-impl Step {
+impl DumpStep {
     /// One that names no table.
     pub(super) fn new(effect: Effect, settings: &Settings, sql: &[u8]) -> Self {
         Self {

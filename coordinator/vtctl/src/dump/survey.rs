@@ -2,34 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use vt_sql::ddl::ObjectKind;
 
 use super::{
-    Definition, Dump, Effect, Item, Rows, Step, Thing,
+    Definition, Dump, DumpStep, Effect, Item, Remark, Rows, Severity,
     defaults::Defaults,
     order::{Order, generated_ids},
 };
 
 /// A file with more obstacles is no dump; the rest of it is not read.
 const OBSTACLES_MAX: usize = 20;
-
-/// Worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Nothing is imported while it is there.
-    Obstacle,
-    /// It cannot come; the rest can.
-    LeftOut,
-    Different,
-}
-
-/// What people should know of an import.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Remark {
-    pub severity: Severity,
-    pub message: String,
-}
 
 /// The rows that a dump has for one table.
 #[derive(Debug, Default)]
@@ -153,7 +135,7 @@ impl Survey {
     }
 
     /// Returns the bytes of its rows.
-    fn add_step(&mut self, step: Step) -> u64 {
+    fn add_step(&mut self, step: DumpStep) -> u64 {
         match step.effect {
             Effect::Insert(table) => {
                 let bytes = step.sql.len() as u64;
@@ -161,8 +143,8 @@ impl Survey {
                 return bytes;
             }
             // A table takes its keys and triggers with it.
-            Effect::Drop(Thing::Table) => self.definitions.retain(|it| {
-                let is_of_table = it.thing <= Thing::Keys || it.thing == Thing::Trigger;
+            Effect::Drop(ObjectKind::Table) => self.definitions.retain(|it| {
+                let is_of_table = it.thing <= ObjectKind::Index || it.thing == ObjectKind::Trigger;
                 !(is_of_table && step.names.contains(&it.table))
             }),
             Effect::Drop(thing) => self
@@ -178,7 +160,7 @@ impl Survey {
         let Some(reason) = self.order.reason.clone() else {
             let early = &self.order.early;
             let is_idle = |it: &&Definition| {
-                it.thing == Thing::Trigger && it.affects_rows && early.contains(&it.table)
+                it.thing == ObjectKind::Trigger && it.affects_rows && early.contains(&it.table)
             };
             let idle = self.definitions.iter().filter(is_idle).map(|it| Remark {
                 severity: Severity::Different,
@@ -289,12 +271,12 @@ impl Survey {
         let mut seen = BTreeSet::new();
         for definition in all.into_iter().rev() {
             let (thing, name) = (definition.thing, &definition.name);
-            if thing == Thing::Table && seen.contains(&(Thing::View, name.clone())) {
+            if thing == ObjectKind::Table && seen.contains(&(ObjectKind::View, name.clone())) {
                 continue;
             }
-            if seen.insert((thing, name.clone())) || thing == Thing::Keys {
+            if seen.insert((thing, name.clone())) || thing == ObjectKind::Index {
                 self.definitions.push(definition);
-            } else if thing == Thing::Table && self.order.reason.is_none() {
+            } else if thing == ObjectKind::Table && self.order.reason.is_none() {
                 self.remark(
                     Severity::Obstacle,
                     format!("table {name} is defined twice: import one dump at a time"),

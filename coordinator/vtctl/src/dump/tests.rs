@@ -95,10 +95,23 @@ fn statements_are_rewritten_or_dropped() {
                 "ALTER TABLE t ADD transactional INT",
             ],
         ),
+        (
+            "ALTER TABLE t CHANGE engine memory INT; CREATE DEFINER=event@h PROCEDURE p() DO 1;",
+            &[
+                "ALTER TABLE t CHANGE engine memory INT",
+                "CREATE PROCEDURE p() DO 1",
+            ],
+        ),
     ];
     for (text, expected) in cases {
         assert_eq!(statements(&piped(text)), *expected, "{text}");
     }
+}
+
+#[test]
+fn several_statements_in_one_text_run_in_order() {
+    let text = "DELIMITER $$\nCREATE TABLE t (a INT); INSERT INTO t SELECT 1$$\n";
+    assert!(survey(&piped(text)).order.reason.is_some());
 }
 
 #[test]

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_planner::catalogue;
-use vt_sql::{Plan, classify};
+use vt_sql::{Plan, classify, ddl::ObjectKind};
 use vt_vschema::CompiledKeyspace;
 
-use crate::dump::{Definition, Severity, Survey, Thing};
+use crate::dump::{Definition, Severity, Survey};
 
 /// All its rows would go to the first shard, and could not be spread later. So an empty one is refused as well.
 const NOT_IN_VSCHEMA: &str =
@@ -48,7 +48,7 @@ pub(super) fn kept(what: &str) -> String {
 /// The remark for a statement that MySQL refused because something of that name exists.
 pub(super) fn skipped(definition: &Definition, error: &anyhow::Error) -> String {
     match definition.thing {
-        Thing::Keys => format!(
+        ObjectKind::Index => format!(
             "an ALTER TABLE or CREATE INDEX for table {} failed, so none of its clauses was applied ({error:#}): compare the table with the dump",
             definition.table
         ),
@@ -66,7 +66,7 @@ pub fn judge(
     let mut defined = BTreeMap::new();
     for definition in std::mem::take(&mut survey.definitions) {
         let what = format!("{} {}", definition.thing.word(), definition.name);
-        let is_table = definition.thing == Thing::Table;
+        let is_table = definition.thing == ObjectKind::Table;
         let is_there = is_table && present.tables.contains_key(&definition.name);
         if is_table {
             defined.insert(definition.name.clone(), definition.columns.clone());

@@ -9,10 +9,11 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use tokio::sync::mpsc;
+use vt_sql::ddl::ObjectKind;
 
 use super::{EXISTS, Import, Link, fit, link};
 use crate::{
-    dump::{Definition, Effect, Item, Settings, Severity, Thing, quoted},
+    dump::{Definition, Effect, Item, Settings, Severity, quoted},
     failure::{Failure, Kind},
     progress::Progress,
 };
@@ -103,12 +104,12 @@ impl Import<'_> {
             return Ok(());
         };
         // Only a table that was there before may have what an ALTER TABLE adds.
-        let may_exist =
-            definition.thing != Thing::Keys || self.present.tables.contains_key(&definition.table);
+        let may_exist = definition.thing != ObjectKind::Index
+            || self.present.tables.contains_key(&definition.table);
         if may_exist && link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
             self.survey
                 .remark(Severity::Different, fit::skipped(definition, &error));
-        } else if link::is_refusal(&error) && definition.thing > Thing::Keys {
+        } else if link::is_refusal(&error) && definition.thing > ObjectKind::Index {
             self.survey
                 .remark(Severity::LeftOut, format!("{what}: {error:#}"));
         } else {

@@ -1,0 +1,205 @@
+//! The items of a table's definition: columns, indexes, foreign keys and checks.
+
+use super::words::{Name, ObjectName, Words};
+use crate::token::{Span, TokenKind};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableItem {
+    pub span: Span,
+    /// Of an index or a constraint. None: the server chooses one.
+    pub name: Option<Name>,
+    pub kind: ItemKind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ItemKind {
+    Column(Box<ColumnDefinition>),
+    Index {
+        is_primary: bool,
+        is_unique: bool,
+        /// None for an expression.
+        parts: Vec<Option<KeyPart>>,
+    },
+    ForeignKey(ForeignKey),
+    Check,
+    Unknown,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColumnDefinition {
+    pub name: Name,
+    /// Its first word, as it is written.
+    pub type_name: String,
+    pub size: Option<usize>,
+    pub is_unsigned: bool,
+    pub encoding: Encoding,
+    /// The first token of the default, with its arguments if it is a call.
+    pub default: Option<Span>,
+    pub is_generated: bool,
+    /// ON UPDATE CURRENT_TIMESTAMP
+    pub has_on_update: bool,
+    /// AUTO_INCREMENT or SERIAL
+    pub is_numbered: bool,
+    /// UNIQUE or PRIMARY KEY
+    pub is_key: bool,
+    /// MySQL 8 accepts this form of a foreign key, and ignores it.
+    pub references: Option<ForeignKey>,
+}
+
+/// What a column, table or database says of its character set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Encoding {
+    pub charset: Option<Name>,
+    pub collation: Option<Name>,
+    pub is_binary: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyPart {
+    /// In lower case.
+    pub column: String,
+    pub prefix: Option<usize>,
+}
+
+/// Names of columns are in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForeignKey {
+    pub columns: Vec<String>,
+    pub parent: ObjectName,
+    pub parent_columns: Vec<String>,
+    pub on_delete: OnChange,
+    pub on_update: OnChange,
+}
+
+/// What a foreign key does when a parent row changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnChange {
+    /// Also NO ACTION and SET DEFAULT.
+    Restrict,
+    Cascade,
+    SetNull,
+}
+
+impl TableItem {
+    pub(super) fn read(words: Words<'_>) -> Self {
+        let is_constraint = words.is(0, "CONSTRAINT");
+        let is_named = is_constraint && !words.is_any(1, "PRIMARY UNIQUE FOREIGN CHECK");
+        let mut name = words.name_at(1).filter(|_| is_named);
+        let rest = words.rest(usize::from(is_constraint) + usize::from(is_named));
+        let kind = if rest.is(0, "FOREIGN") {
+            ForeignKey::read(column_names(rest), rest).map(ItemKind::ForeignKey)
+        } else if rest.is(0, "CHECK") {
+            Some(ItemKind::Check)
+        } else if rest.is_any(0, "PRIMARY UNIQUE KEY INDEX FULLTEXT SPATIAL") {
+            let at = rest.skip(1, "KEY INDEX");
+            name = rest.name_at(at).filter(|_| !rest.is(at, "USING")).or(name);
+            let part = |it: &Words<'_>| {
+                let (column, prefix) = (it.name_at(0)?.lowercase(), size_after(*it, 0));
+                Some(KeyPart { column, prefix })
+            };
+            Some(ItemKind::Index {
+                is_primary: rest.is(0, "PRIMARY"),
+                is_unique: rest.is_any(0, "PRIMARY UNIQUE"),
+                parts: rest.list().iter().map(part).collect(),
+            })
+        } else {
+            ColumnDefinition::read(rest).map(ItemKind::Column)
+        };
+        let (span, kind) = (words.span(), kind.unwrap_or(ItemKind::Unknown));
+        Self { span, name, kind }
+    }
+
+    pub fn column(&self) -> Option<&ColumnDefinition> {
+        match &self.kind {
+            ItemKind::Column(column) => Some(column),
+            _ => None,
+        }
+    }
+
+    pub(super) fn foreign_key(&self) -> Option<&ForeignKey> {
+        match &self.kind {
+            ItemKind::ForeignKey(key) => Some(key),
+            _ => self.column()?.references.as_ref(),
+        }
+    }
+}
+
+impl ColumnDefinition {
+    pub(super) fn read(words: Words<'_>) -> Option<Box<Self>> {
+        let (name, count) = (words.name_at(0)?, words.items.len());
+        // The names after REFERENCES and AFTER may look like attributes.
+        let ends = |at: &usize| {
+            *at >= 2 && (words.is(*at, "REFERENCES") || words.is(*at, "AFTER") && at + 2 == count)
+        };
+        let end = words.outermost().find(ends).unwrap_or(count);
+        let attributes = words.part(2..end);
+        let find = |wanted: &str| {
+            attributes.outermost().find(|at| {
+                attributes.is_any(*at, wanted) && !attributes.is(at.wrapping_sub(1), "CONSTRAINT")
+            })
+        };
+        let default = find("DEFAULT").and_then(|at| {
+            let value = attributes.rest(at + 1);
+            let is_call = value.items.first()?.kind == TokenKind::Word && value.symbol(1) == b'(';
+            Some(value.part(0..value.after(usize::from(is_call))).span())
+        });
+        Some(Box::new(Self {
+            type_name: String::from_utf8_lossy(&words.name(1)).into_owned(),
+            size: size_after(words, 1),
+            is_unsigned: find("UNSIGNED ZEROFILL").is_some(),
+            encoding: Encoding::read(attributes),
+            default,
+            is_generated: find("AS").is_some(),
+            has_on_update: find("UPDATE").is_some(),
+            is_numbered: words.is(1, "SERIAL") || find("AUTO_INCREMENT SERIAL").is_some(),
+            is_key: find("UNIQUE PRIMARY KEY").is_some(),
+            references: ForeignKey::read(vec![name.lowercase()], words.rest(end)),
+            name,
+        }))
+    }
+}
+
+impl Encoding {
+    pub(super) fn read(words: Words<'_>) -> Self {
+        let last = |wanted| {
+            words
+                .outermost()
+                .filter(|at| words.is_any(*at, wanted))
+                .last()
+        };
+        Self {
+            charset: last("SET CHARSET").and_then(|at| words.value_after(at)),
+            collation: last("COLLATE").and_then(|at| words.value_after(at)),
+            is_binary: last("BINARY").is_some(),
+        }
+    }
+}
+
+impl ForeignKey {
+    fn read(columns: Vec<String>, words: Words<'_>) -> Option<Self> {
+        let words = words.rest(words.find("REFERENCES")? + 1);
+        let rules = words.rest(words.table_name(0) + 1);
+        let on = |event: &str| match rules.find(event) {
+            Some(at) if rules.is(at + 1, "CASCADE") => OnChange::Cascade,
+            Some(at) if rules.is(at + 2, "NULL") => OnChange::SetNull,
+            _ => OnChange::Restrict,
+        };
+        Some(Self {
+            columns,
+            parent: words.object_name(0)?,
+            parent_columns: column_names(words),
+            on_delete: on("DELETE"),
+            on_update: on("UPDATE"),
+        })
+    }
+}
+
+fn column_names(words: Words<'_>) -> Vec<String> {
+    words.list().iter().map(|it| it.lowercase(0)).collect()
+}
+
+/// The number in `name(10)`.
+fn size_after(words: Words<'_>, at: usize) -> Option<usize> {
+    let size = words.lowercase(at + 2).parse().ok();
+    size.filter(|_| words.symbol(at + 1) == b'(')
+}

@@ -1,0 +1,23 @@
+//! The tokens and names in a statement of a dump.
+
+use std::collections::BTreeSet;
+
+use vt_sql::{LexOptions, Lexer, Token};
+
+/// The tokens that mean something.
+pub fn code<'a>(sql: &'a [u8], options: &LexOptions) -> impl Iterator<Item = Token> + use<'a> {
+    Lexer::new(sql, options).filter(|token| !token.kind.is_trivia())
+}
+
+/// A name for a statement.
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Every word and quoted name of a statement.
+pub fn names(sql: &[u8], options: &LexOptions) -> BTreeSet<String> {
+    code(sql, options)
+        .filter(|token| token.kind.is_name())
+        .map(|token| String::from_utf8_lossy(&token.span.name_of(sql)).into_owned())
+        .collect()
+}
