@@ -2,6 +2,9 @@
 //!
 //! The parser never fails: MySQL decides what is valid. A clause that it does not know keeps its span, and expressions
 //! and the bodies of programs stay [`Words`].
+//!
+//! A span runs from one token to another. It may begin or end inside a version comment, so its bytes are not always
+//! valid SQL by themselves.
 
 mod alter;
 mod clause;

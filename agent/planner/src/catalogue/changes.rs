@@ -89,7 +89,7 @@ impl Changes {
         Self::of(&DdlStatement::parse(sql, options), vschema, options)
     }
 
-    pub(super) fn of(
+    pub fn of(
         statement: &DdlStatement<'_>,
         vschema: &CompiledKeyspace,
         options: &LexOptions,

@@ -18,9 +18,9 @@ use super::foreign;
 use super::functions::creates_unusable_function;
 
 /// One statement that is the same in every shard, but for the schema's name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Definition<'a> {
-    sql: &'a [u8],
+    pub ddl: DdlStatement<'a>,
     qualifiers: Vec<Span>,
     done: Vec<u16>,
     /// Tables whose columns may be others afterwards.
@@ -79,7 +79,6 @@ impl<'a> Definition<'a> {
             },
         });
         Ok(Definition {
-            sql,
             is_temporary: statement.traits.contains(Traits::TEMPORARY_TABLE),
             changes: Changes::of(&ddl, vschema, options),
             source,
@@ -88,19 +87,20 @@ impl<'a> Definition<'a> {
             tables: tables.iter().map(|it| it.name.bytes.clone()).collect(),
             has_rows: statement.kind == Kind::Maintenance,
             has_unqualified_table: tables.iter().any(|it| it.schema.is_none()),
+            ddl,
         })
     }
 
     /// The text for the shard with that schema, in which the connection is. A table that a query fills is created empty.
     pub fn text(&self, schema: &str) -> Vec<u8> {
-        self.edits(schema).apply(self.sql).bytes
+        self.edits(schema).apply(self.ddl.words().sql).bytes
     }
 
     /// The query of CREATE TABLE .. SELECT for one shard, without rows. It tells the names of its columns.
     pub fn source_text(&self, schema: &str) -> Option<Vec<u8>> {
         Some(
             self.edits(schema)
-                .within(self.sql, self.source.as_ref()?.query)
+                .within(self.ddl.words().sql, self.source.as_ref()?.query)
                 .bytes,
         )
     }
