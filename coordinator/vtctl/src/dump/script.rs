@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vt_sql::{
     Assignment, Kind, LexOptions, Plan, Scope, Span, Statement, TokenKind, Traits, classify,
-    cursor::Cursor,
+    cursor::{self, Cursor},
     ddl::{Action, DdlStatement, Name, ObjectKind, Operation, Words},
     splice::Splices,
     summarize,
@@ -61,8 +61,7 @@ impl Script<'_> {
         wants: &mut dyn FnMut(&str) -> bool,
     ) -> Result<Vec<Item>, String> {
         let options = self.session.settings.options();
-        let mut items = Vec::with_capacity(HEAD_TOKENS);
-        items.extend(Cursor::new(sql, 0, &options).take(HEAD_TOKENS));
+        let items = head_tokens(sql, &options);
         let head = Words { sql, items: &items };
         if head.is_any(0, "insert replace") {
             self.session.note_write();
@@ -358,6 +357,18 @@ impl Script<'_> {
         }
         Ok(items)
     }
+}
+
+/// Stops at the first parenthesis, because a dump may have millions of short INSERTs.
+fn head_tokens(sql: &[u8], options: &LexOptions) -> Vec<cursor::Item> {
+    let mut items = Vec::with_capacity(HEAD_TOKENS);
+    for item in Cursor::new(sql, 0, options).take(HEAD_TOKENS) {
+        items.push(item);
+        if item.symbol == b'(' {
+            break;
+        }
+    }
+    items
 }
 
 /// The list of columns, the rows and their number, where nothing else follows the name of a table.
