@@ -48,7 +48,8 @@ pub fn check(
         if needs.everywhere {
             return Err(refusal);
         }
-        match uses(&statement, text.sql, (text.options, text.modes)) {
+        let own = text.database.map_or("", Database::name);
+        match uses(&statement, text.sql, own, (text.options, text.modes)) {
             Uses::Tables(all) => all.iter().try_for_each(|it| check_use(user, it, text))?,
             Uses::AnyTable(rights) => check_keyspaces(user, rights, text)?,
             Uses::Keyspace => return Err(refusal),

@@ -32,6 +32,7 @@ fn ann() -> User {
         ("shop.notes", "read,write"),
         ("shop.inbox", "write"),
         ("shop.draft", "ddl"),
+        ("mail.inbox", "write"),
         ("crm", "read"),
     ])
 }
@@ -54,6 +55,7 @@ fn granted_tables_can_be_used() {
         "UPDATE inbox SET n = n + 1",
         "UPDATE inbox JOIN orders USING (id) SET n = 1",
         "DELETE FROM inbox WHERE id IN (SELECT * FROM (SELECT MIN(id) FROM inbox) AS oldest)",
+        "INSERT INTO inbox SELECT * FROM shop.inbox",
         "UPDATE notes n JOIN orders o USING (id) SET n.total = o.total",
         "DELETE FROM notes WHERE id IN (SELECT id FROM orders)",
         "LOAD DATA LOCAL INFILE 'f' INTO TABLE shop.inbox",
@@ -105,6 +107,14 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "UPDATE notes SET n = (SELECT n FROM inbox)",
+        "read in shop.inbox",
+    ),
+    (
+        "INSERT INTO inbox SELECT * FROM mail.inbox",
+        "read in mail.inbox",
+    ),
+    (
+        "INSERT INTO mail.inbox SELECT * FROM inbox",
         "read in shop.inbox",
     ),
     ("SELECT f(id) FROM orders", "in shop;"),

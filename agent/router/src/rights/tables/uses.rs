@@ -37,7 +37,8 @@ pub(super) enum Uses {
 
 type Dialect<'a> = (&'a LexOptions, Modes);
 
-pub(super) fn uses(statement: &Statement, sql: &[u8], dialect: Dialect<'_>) -> Uses {
+/// `own` is the session's keyspace.
+pub(super) fn uses(statement: &Statement, sql: &[u8], own: &str, dialect: Dialect<'_>) -> Uses {
     // The router cannot see which tables such a statement uses, or MySQL grants what it needs only on schemas.
     let opaque = Traits::OPEN_VERSION_COMMENT
         | Traits::UNCLEAR
@@ -101,7 +102,7 @@ pub(super) fn uses(statement: &Statement, sql: &[u8], dialect: Dialect<'_>) -> U
     };
     let mut all = Vec::new();
     for query in queries {
-        match of_query(&query, dialect) {
+        match of_query(&query, own, dialect) {
             Ok(found) => all.extend(found),
             Err(problem) => return Uses::Unknown(problem),
         }
@@ -116,7 +117,7 @@ fn keyspace_of(qualifier: &[u8]) -> String {
     )
 }
 
-fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Problem> {
+fn of_query(sql: &[u8], own: &str, (options, modes): Dialect<'_>) -> Result<Vec<Use>, Problem> {
     let tree = parse(sql, options, modes).map_err(|it| it.problem)?;
     let names = Names::of(&tree, sql, &());
     let root = tree.root();
@@ -128,9 +129,14 @@ fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Probl
         let (one, other) = (one.name_of(sql), other.name_of(sql));
         one.eq_ignore_ascii_case(&other)
     };
-    let is_changed = |name: Span| {
+    let keyspace = |schema: Option<Span>| schema.map(|it| keyspace_of(&it.name_of(sql)));
+    let home = |schema| keyspace(schema).unwrap_or_else(|| own.to_owned());
+    let is_changed = |read_in: Option<Span>, read: Span| {
         let mut changed = names.tables.iter().filter(|it| it.changes);
-        changed.any(|it| matches!(it.source, Source::Stored { name: own, .. } if same(own, name)))
+        changed.any(|it| match it.source {
+            Source::Stored { schema, name } => same(name, read) && home(schema) == home(read_in),
+            _ => false,
+        })
     };
     let mut all = Vec::new();
     for table in &names.tables {
@@ -155,10 +161,10 @@ fn of_query(sql: &[u8], (options, modes): Dialect<'_>) -> Result<Vec<Use>, Probl
             READ
         };
         all.push(Use {
-            keyspace: schema.map(|it| keyspace_of(&it.name_of(sql))),
+            keyspace: keyspace(schema),
             table: String::from_utf8_lossy(&name.name_of(sql)).into_owned(),
             needs,
-            may_change: is_joined || is_changed(name),
+            may_change: is_joined || is_changed(schema, name),
         });
     }
     Ok(all)
