@@ -5,12 +5,12 @@
 //! After it, agents delete the row like a receipt.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use vt_proto::atomic_commit::{DECISIONS, SCHEMA};
+use vt_proto::atomic_commit::{DECISIONS, FORMAT, SCHEMA};
 use vt_proto::user::User;
 use vt_proto::wire::PreparedTransaction;
 use vt_sql::cursor::{Cursor, Item};
 use vt_sql::value::hex;
-use vt_sql::{LexOptions, TokenKind, digits_value, string_value};
+use vt_sql::{LexOptions, Lexer, TokenKind, digits_value, string_value};
 
 /// Begins the column `participants`. No replica set has such a name, so older readers see no participant.
 const OWNER: &str = "+owner";
@@ -82,6 +82,12 @@ impl Key {
         let owners = if live.is_empty() { all } else { live };
         owners.is_empty() || owners.iter().any(|it| it.allows(user))
     }
+}
+
+/// Whether a text has Vitrail's format id anywhere, so that no XID has to be read.
+#[must_use]
+pub fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {
+    Lexer::new(sql, options).any(|it| format_id(it.span.of(sql)) == Some(FORMAT))
 }
 
 /// MySQL reads only the digits before a point or an exponent.
@@ -175,6 +181,23 @@ mod tests {
         }
         for sql in ["XA COMMIT", "XA COMMIT a", "XA COMMIT 'a',", "XA COMMIT ?"] {
             assert_eq!(key(sql), None, "{sql}");
+        }
+    }
+
+    #[test]
+    fn the_reserved_format_is_found_in_any_spelling() {
+        for (sql, expected) in [
+            ("XA COMMIT 'a','b',5657682", true),
+            ("XA ROLLBACK 'a','b',5657682.0", true),
+            ("XA ROLLBACK 'a','b',05657682E-3", true),
+            ("xa rollback 0x61,0x62,0x00565452", true),
+            ("XA START 'a','b',X'565452'", true),
+            ("XA END 'a'; XA COMMIT 'a','b',0x0565452", true),
+            ("XA START '5657682','b',1", false),
+            ("XA START 0x5654520a,0x62,0x1", false),
+        ] {
+            let found = has_reserved_format(sql.as_bytes(), &LexOptions::default());
+            assert_eq!(found, expected, "{sql}");
         }
     }
 

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use vt_proto::atomic_commit::FORMAT;
-use vt_sql::{Kind, LexOptions, Lexer, Statement, Traits, statements};
+use vt_sql::{Kind, LexOptions, Statement, Traits, statements};
 use vt_wire::Reader;
 use vt_wire::packet::put_packet;
 
@@ -14,7 +14,7 @@ use crate::backend::renamed::packets;
 use crate::backend::{Failure, Request, Target, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::observe::metrics::QueryKind;
-use crate::rights::xa::{Key, OwnerRow, select_owners};
+use crate::rights::xa::{Key, OwnerRow, has_reserved_format, select_owners};
 use crate::session::{End, Session};
 use crate::state::{Database, Role, Xa};
 
@@ -33,19 +33,6 @@ impl XaStatement {
             })
         })
     }
-}
-
-/// Whether an XA statement has Vitrail's format id, as a decimal or hexadecimal number.
-fn has_reserved_format(sql: &[u8], options: &LexOptions) -> bool {
-    let (decimal, hex) = (FORMAT.to_string(), format!("{FORMAT:x}"));
-    Lexer::new(sql, options).any(|token| {
-        let text = String::from_utf8_lossy(token.span.of(sql)).to_lowercase();
-        match text.strip_prefix("0x").or(text.strip_prefix("x'")) {
-            Some(digits) => digits.trim_start_matches('0').trim_end_matches('\'') == hex,
-            // MySQL reads only the digits before a point or an exponent.
-            None => text.trim_start_matches('0').split(['.', 'e']).next() == Some(decimal.as_str()),
-        }
-    })
 }
 
 /// `None`: the packet is no row of XA RECOVER.
@@ -233,26 +220,5 @@ impl Session {
             }
         }
         Ok(out)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_reserved_format_is_found_in_any_spelling() {
-        for (sql, expected) in [
-            ("XA COMMIT 'a','b',5657682", true),
-            ("XA ROLLBACK 'a','b',5657682.0", true),
-            ("XA ROLLBACK 'a','b',05657682E-3", true),
-            ("xa rollback 0x61,0x62,0x00565452", true),
-            ("XA START 'a','b',X'565452'", true),
-            ("XA START '5657682','b',1", false),
-            ("XA START 0x5654520a,0x62,0x1", false),
-        ] {
-            let found = has_reserved_format(sql.as_bytes(), &LexOptions::default());
-            assert_eq!(found, expected, "{sql}");
-        }
     }
 }
