@@ -47,7 +47,7 @@ impl Executor<'_> {
     }
 
     /// Fails with the server's error if it cannot parse the first statement of `sql`.
-    pub(super) async fn check_syntax(&mut self, sql: &[u8]) -> Result<(), Failure> {
+    pub async fn check_syntax(&mut self, sql: &[u8]) -> Result<(), Failure> {
         if is_usual(sql, &self.state.lex) {
             return Ok(());
         }

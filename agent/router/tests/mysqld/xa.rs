@@ -1,14 +1,14 @@
-//! XA through a router that does not know yet that the primary has changed.
+//! Applications' own XA transactions: their owners, and a router that does not know yet that the primary has changed.
 
 use std::time::Duration;
 
-use mysql_async::Row;
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row};
 use tokio::time::timeout;
 use vt_proto::routing::ServingState::Serving;
 
 use crate::failover::wait_for_held;
-use crate::server::{Mysqld, TestRouter, code, snapshot};
+use crate::server::{KeptUser, Mysqld, TestRouter, code, snapshot};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -52,4 +52,28 @@ async fn a_former_primary_gets_no_xa() {
     app.query_drop("XA START 'c'").await.unwrap();
     let insert = "INSERT INTO product (name) VALUES ('c')";
     assert_eq!(code(app.query_drop(insert).await), 1792);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_xid_that_the_router_cannot_read_ends_no_transaction() {
+    let server = Mysqld::start().await;
+    let router = TestRouter::start(&server, |_| {});
+    router.keep(&[KeptUser::new("ann", &[("shop", "read,write")])]);
+    // MySQL reads the format id `.5` as 0.
+    let prepare = "XA START 'a','b',.5; INSERT INTO shop.product (name) VALUES ('a'); XA END 'a','b',0; XA PREPARE 'a','b',0";
+    let mut admin = server.admin().await;
+    admin.query_drop(prepare).await.unwrap();
+    admin.reset().await.unwrap();
+    let mut ann = Conn::new(router.options("shop").user(Some("ann")))
+        .await
+        .unwrap();
+    for (sql, expected) in [
+        ("XA COMMIT a", 1064),
+        ("XA ROLLBACK 'a',", 1064),
+        ("XA COMMIT 'a','b',.5", 1397),
+        ("XA ROLLBACK 'a','b',.5", 1397),
+    ] {
+        assert_eq!(code(ann.query_drop(sql).await), expected, "{sql}");
+    }
+    assert_eq!(prepared_at(&server).await, 1);
 }

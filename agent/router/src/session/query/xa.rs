@@ -78,7 +78,9 @@ impl Session {
         // Within an XA transaction, MySQL lets a session end no other.
         if statement.traits.contains(Traits::XA_OVER)
             && !was_open
-            && let Err(failure) = self.check_owner(statement.key.clone(), target).await
+            && let Err(failure) = self
+                .check_owner(statement.key.clone(), &request, target)
+                .await
         {
             return self.answer_failure(failure, sequence).await;
         }
@@ -109,10 +111,21 @@ impl Session {
         }
     }
 
-    async fn check_owner(&self, key: Option<Key>, target: Option<Target>) -> Result<(), Failure> {
+    async fn check_owner(
+        &mut self,
+        key: Option<Key>,
+        request: &Request,
+        target: Option<Target>,
+    ) -> Result<(), Failure> {
         let is_allowed = match key {
             Some(key) => self.of_others(vec![key], target).await?.is_empty(),
-            None => self.is_administrator(),
+            None if self.is_administrator() => true,
+            // A server only parses the statement, for its syntax error. It might read an XID that the router cannot.
+            None => {
+                let sql = request.sql(self.state.capabilities).unwrap_or_default();
+                self.executor().check_syntax(sql).await?;
+                false
+            }
         };
         match is_allowed {
             true => Ok(()),
