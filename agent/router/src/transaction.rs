@@ -213,6 +213,12 @@ impl Transaction {
         own.end_transaction(reason);
     }
 
+    /// Rolls back everywhere. As after a deadlock, the error of the running command itself ends the transaction.
+    pub fn roll_back_with_error(&mut self, worker: &Worker, own: &mut State) {
+        self.abort(worker, own, Broken::TooLong { limit_ms: 0 });
+        own.broken = None;
+    }
+
     /// Rolls back everywhere, as MySQL does for the victim of a deadlock.
     pub async fn roll_back_victim(&mut self, worker: &Worker, own: &mut State) {
         worker.metrics.deadlocks.inc();

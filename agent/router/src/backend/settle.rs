@@ -16,6 +16,9 @@ use crate::pool::place::Place;
 use crate::pool::settings::Untracked;
 use crate::state::{Broken, Lease, Sight, State, TransactionEnd, Xa};
 
+/// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
+pub const READ_ONLY_TRANSACTION: u16 = 1792;
+
 /// The connection is gone and the statement did not run. Fails if the session lost more than that.
 pub fn survive_loss(
     state: &mut State,
@@ -166,7 +169,6 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
         Some(_) => !state.is_in_transaction() && state.is_autocommit(),
     };
     // A read-only transaction could not record the decision of an atomic commit.
-    const READ_ONLY_TRANSACTION: u16 = 1792;
     let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
 }

@@ -20,7 +20,7 @@ use crate::backend::{Failure, Target};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
 use crate::execute::COM_STMT_PREPARE;
-use crate::state::{Broken, Database, Prepared, Role, Written};
+use crate::state::{Database, Prepared, Role, Written};
 use crate::users::Needs;
 
 /// For each new attempt of a statement. If its table really does not exist, the error is late by that.
@@ -301,13 +301,8 @@ impl Session {
             return Ok(());
         };
         self.switched.clear();
-        self.transaction.abort(
-            &self.worker,
-            &mut self.state,
-            Broken::TooLong { limit_ms: 0 },
-        );
-        // As after a deadlock, the error itself ends the transaction.
-        self.state.broken = None;
+        self.transaction
+            .roll_back_with_error(&self.worker, &mut self.state);
         Err(WorkflowError::SwitchedInTransaction(keyspace.name.to_string()).into())
     }
 

@@ -1,5 +1,6 @@
 //! Applications' own XA transactions: their owners, and a router that does not know yet that the primary has changed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -76,4 +77,39 @@ async fn an_xid_that_the_router_cannot_read_ends_no_transaction() {
         assert_eq!(code(ann.query_drop(sql).await), expected, "{sql}");
     }
     assert_eq!(prepared_at(&server).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn xa_start_fails_if_its_owner_cannot_be_recorded() {
+    let server = Mysqld::start().await;
+    let router = TestRouter::start(&server, |_| {});
+    let mut newer = snapshot(2, 1, Serving, Some(server.endpoint()), &[]);
+    Arc::make_mut(&mut newer.replica_sets[0]).has_keyspace_accounts = true;
+    assert!(router.topology.publish(newer));
+    let (mut app, mut admin) = (router.connect().await, server.admin().await);
+    let empty = "XA START 'a'; XA END 'a'; XA ROLLBACK 'a'";
+    // An older tablet has no table of owners.
+    app.query_drop(empty).await.unwrap();
+
+    let create =
+        "CREATE DATABASE vitrail; CREATE TABLE vitrail.commit_decisions (id CHAR(32) PRIMARY KEY)";
+    admin.query_drop(create).await.unwrap();
+    assert_eq!(code(app.query_drop("XA START 'b'").await), 1054);
+    // No transaction is left open, so this row is committed at once.
+    app.query_drop("INSERT INTO product (name) VALUES ('b')")
+        .await
+        .unwrap();
+    let count = admin.query_first("SELECT COUNT(*) FROM shop.product").await;
+    assert_eq!(count.unwrap(), Some(1));
+
+    let repair = "ALTER TABLE vitrail.commit_decisions ADD participants TEXT";
+    admin.query_drop(repair).await.unwrap();
+    let commit = "XA START 'c'; XA END 'c'; XA COMMIT 'c' ONE PHASE";
+    app.query_drop(commit).await.unwrap();
+    app.query_drop("SET TRANSACTION READ ONLY").await.unwrap();
+    app.query_drop(commit).await.unwrap();
+    let owners = admin
+        .query_first("SELECT COUNT(*) FROM vitrail.commit_decisions")
+        .await;
+    assert_eq!(owners.unwrap(), Some(1));
 }

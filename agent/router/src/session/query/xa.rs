@@ -11,6 +11,7 @@ use vt_wire::packet::put_packet;
 use crate::analysis::Analysis;
 use crate::backend::own_account::{OwnAccount, if_table_exists, rows_of};
 use crate::backend::renamed::packets;
+use crate::backend::sink::Goal;
 use crate::backend::{Failure, Request, Target, internal, settle};
 use crate::error::{CommitError, RouterError};
 use crate::observe::metrics::QueryKind;
@@ -84,15 +85,37 @@ impl Session {
         {
             return self.answer_failure(failure, sequence).await;
         }
-        self.carry_out(request, sequence, kind).await?;
-        let is_open = self.state.pins.xa == Xa::Open && self.state.is_in_transaction();
-        if let Some(key) = statement.key.filter(|_| is_open && !was_open) {
-            self.record_owner(&key).await;
+        let starts = statement.traits.contains(Traits::XA) && !was_open;
+        let Some(key) = statement.key.filter(|_| starts) else {
+            return self.carry_out(request, sequence, kind).await;
+        };
+        match self.start_xa(&key, &mut request, kind).await {
+            Ok(answer) => Ok(self.write(&answer).await?),
+            Err(failure) => self.answer_failure(failure, sequence).await,
         }
-        Ok(())
     }
 
-    async fn record_owner(&mut self, key: &Key) {
+    /// Holds the server's answer back until the transaction has its owner.
+    async fn start_xa(
+        &mut self,
+        key: &Key,
+        request: &mut Request,
+        kind: QueryKind,
+    ) -> Result<Vec<u8>, Failure> {
+        let mut answer = Vec::new();
+        self.executor()
+            .run(request, kind, Goal::Kept(&mut answer))
+            .await?;
+        let is_open = self.state.pins.xa == Xa::Open && self.state.is_in_transaction();
+        if is_open && let Err(failure) = self.record_owner(key).await {
+            self.transaction
+                .roll_back_with_error(&self.worker, &mut self.state);
+            return Err(failure);
+        }
+        Ok(answer)
+    }
+
+    async fn record_owner(&mut self, key: &Key) -> Result<(), Failure> {
         let set = self.state.lease.as_ref().map(|it| &it.place.replica_set);
         let snapshot = self.worker.topology.load();
         // Agents of release 0.3 would take the session for a hanging atomic commit, and end it.
@@ -101,13 +124,14 @@ impl Session {
             .is_some_and(|it| it.has_keyspace_accounts);
         drop(snapshot);
         if !is_ready {
-            return;
+            return Ok(());
         }
         let state = &mut self.state;
         let insert = key.insert_owner(&state.user, state.database_name(), rand::random());
-        // A read-only transaction cannot insert, and has nothing to lose. The client's next statement reports a lost connection.
-        if let Err(error) = internal::run_here(&self.worker, state, insert.as_bytes()).await {
-            tracing::debug!(%error, "cannot record the owner of an XA transaction");
+        match internal::run_here(&self.worker, state, insert.as_bytes()).await {
+            // It cannot insert, and has nothing to lose.
+            Err(error) if error.code() == settle::READ_ONLY_TRANSACTION => Ok(()),
+            done => if_table_exists(done.map_err(Failure::from)).map(drop),
         }
     }
 
