@@ -440,6 +440,20 @@ impl CommitError {
 }
 
 impl RouterError {
+    /// Refuses something that sharded keyspaces do not support.
+    pub(crate) fn construct(what: impl Into<String>) -> Self {
+        Self::OverShards(Refusal::Construct(what.into()))
+    }
+
+    /// An error that the router gives under one of MySQL's numbers.
+    pub(crate) fn of_server(code: ErrorCode, state: &[u8; 5], message: impl Into<String>) -> Self {
+        Self::OfServer {
+            code,
+            sql_state: *state,
+            message: message.into(),
+        }
+    }
+
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -19,11 +19,11 @@ mod sequences;
 mod servers;
 mod snapshot;
 mod spelling;
-mod steps;
 mod sums;
 mod syntax;
 mod targeted;
 mod variables;
+mod vexplain;
 mod writes;
 
 use std::pin::pin;
@@ -36,11 +36,19 @@ use vt_sql::{Kind, Traits};
 use vt_wire::Capabilities;
 use vt_wire::scanner::Summary;
 
-pub use self::ddl::warning;
+use self::ddl::DdlRun;
+pub use self::ddl::{run_own_ddl, warning};
+pub use self::describe::Describer;
 use self::limits::Limits;
+pub use self::locks::ConsistentSnapshot;
+use self::merge::RowSender;
 pub use self::plan::Planned;
+use self::record::record;
 pub use self::record::record_digest;
+use self::requests::unsharded_target;
 pub use self::requests::{COM_STMT_PREPARE, ServerStatement};
+pub use self::spelling::check_name_charset;
+pub use self::vexplain::Explainer;
 use super::Shared;
 use super::analysis::Analysis;
 use super::backend::diagnostics::Diagnostics;
@@ -79,7 +87,7 @@ pub struct Context {
     pub detour: Option<Box<Result<Target, RouterError>>>,
     limits: Option<Box<Limits>>,
     /// Set while VEXPLAIN QUERIES runs.
-    steps: Option<Box<steps::Steps>>,
+    steps: Option<Box<vexplain::SentStatements>>,
     /// The client's statement neither writes nor locks rows.
     only_reads: bool,
     /// Its rows come with their ids; see [`Request::keeps_insert_id`].
@@ -156,7 +164,7 @@ impl Executor<'_> {
                 .run(self.worker, self.state, &mut sink, request)
         )
         .await;
-        self.record(request, result.as_ref(), started);
+        record(self.worker, self.state, request, result.as_ref(), started);
         result
     }
 
@@ -240,13 +248,6 @@ impl Executor<'_> {
         Ok(Reply::Changed(changes, sequence))
     }
 
-    /// A SET with a subquery runs as SELECT ... INTO, which reports one affected row.
-    async fn reply_to_set(&mut self, part: &Part, sequence: u8) -> Result<Reply, Failure> {
-        let mut changes = self.write(Some(part), part.text.bytes.clone()).await?;
-        changes.affected_rows = 0;
-        Ok(Reply::Changed(changes, sequence))
-    }
-
     async fn plan_and_run(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -257,20 +258,25 @@ impl Executor<'_> {
         if catalog.chosen.is_none() && analysis.first.rest.is_none() {
             let kind = &analysis.first.kind;
             if matches!(kind, Kind::LoadData { .. }) {
-                return Box::pin(self.load_data(catalog, sql, sequence)).await;
+                return Box::pin(load_data::load_data(self, catalog, sql, sequence)).await;
             } else if locks::is_lock_or_snapshot(kind) {
-                let changes = Box::pin(self.lock_or_snapshot(catalog, kind, sql)).await?;
+                let mut snapshot = ConsistentSnapshot { executor: self };
+                let changes = Box::pin(snapshot.lock_or_snapshot(catalog, kind, sql)).await?;
                 return Ok(Reply::Changed(changes, sequence));
             }
         }
-        let planned = match self.plan_with_origins(catalog, analysis, sql).await {
+        let mut describer = Describer { executor: self };
+        let planned = match describer.plan_with_origins(catalog, analysis, sql).await {
             Ok(planned) => planned,
             // `SELECT next value FROM t` is plain SQL, too, for a table that is no sequence.
             Err(Failure::Answer(error))
                 if error.code() == UNKNOWN_COLUMN
                     && analysis.traits.contains(Traits::NEXT_VALUES) =>
             {
-                let (target, sql) = (self.unsharded_target(&analysis.schemas), sql.to_vec());
+                let (target, sql) = (
+                    unsharded_target(self.worker, &analysis.schemas),
+                    sql.to_vec(),
+                );
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
             Err(Failure::Answer(error @ RouterError::OverShards(_))) => {
@@ -278,27 +284,49 @@ impl Executor<'_> {
             }
             Err(failure) => return Err(failure),
         };
-        let mut plan = match planned {
-            Planned::Rows(plan) => plan,
-            Planned::Metadata(query) => {
-                return Ok(Reply::Packets(self.run_metadata(&query, is_binary).await?));
+        match planned {
+            Planned::Rows(plan) => {
+                self.run_plan(plan, catalog, (sql, analysis), is_binary, sequence)
+                    .await
             }
-            Planned::Ddl(ddl) => return Box::pin(self.run_ddl(&ddl, sequence)).await,
-        };
+            Planned::Metadata(query) => query.run(self, is_binary).await.map(Reply::Packets),
+            Planned::Ddl(ref ddl) => {
+                let executor = self;
+                Box::pin(DdlRun { executor, ddl }.run(sequence)).await
+            }
+        }
+    }
+
+    async fn run_plan(
+        &mut self,
+        mut plan: Plan,
+        catalog: &mut StatementCatalog,
+        (sql, analysis): (&[u8], &Analysis),
+        is_binary: bool,
+        sequence: u8,
+    ) -> Result<Reply, Failure> {
         self.context.keeps_insert_id = plan.has_sequence;
         self.context.scatter = Some(Box::new(std::mem::take(&mut plan.scatter)));
         if let (Kind::Set(_), [part], None) =
             (&analysis.first.kind, plan.route.parts(), &catalog.chosen)
         {
-            return Box::pin(self.reply_to_set(part, sequence)).await;
+            // A SET with a subquery runs as SELECT ... INTO, which reports one affected row.
+            let mut changes = Box::pin(self.write(Some(part), part.text.bytes.clone())).await?;
+            changes.affected_rows = 0;
+            return Ok(Reply::Changed(changes, sequence));
         }
-        let tried = self.try_first_rows((catalog, sql), &mut plan, is_binary, sequence);
+        let mut sender = RowSender {
+            executor: self,
+            is_binary,
+            sequence,
+        };
+        let tried = sender.try_first_rows((catalog, sql), &mut plan);
         if let Some(reply) = Box::pin(tried).await? {
             return Ok(reply);
         }
         // Where a query that is split has no LIMIT, each server applies `sql_select_limit` to its own rows alone.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
-            true => self.state.select_limit(),
+            true => sender.executor.state.select_limit(),
             false => u64::MAX,
         };
         let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
@@ -312,10 +340,7 @@ impl Executor<'_> {
             _ => return self.reply_to_write(plan, analysis, sequence).await,
         };
         let rows_max = rows_max(parts);
-        let sent = self
-            .send_rows((parts, order), rows_max, is_binary, sequence)
-            .await?;
-        if let Some(reply) = sent {
+        if let Some(reply) = sender.send_rows((parts, order), rows_max).await? {
             return Ok(reply);
         }
         // The planner merges no inner query, so this happens only once.

@@ -132,6 +132,12 @@ impl Pins {
     pub fn has_state(&self) -> bool {
         self.state || self.has_table_locks || !self.locks.is_empty()
     }
+
+    #[must_use]
+    pub fn temporary_table(&self, keyspace: &str, name: &[u8]) -> Option<&Rc<TemporaryTable>> {
+        let mut known = self.temporary_tables.iter();
+        known.find(|it| it.keyspace == keyspace && it.name == name)
+    }
 }
 
 /// The transaction with a name that a session is at.
@@ -546,6 +552,12 @@ impl State {
             cursor: !self.pins.cursors.is_empty(),
             diagnostics: self.pins.diagnostics,
         }
+    }
+
+    /// `None` until the client has logged in.
+    #[must_use]
+    pub fn known_user(&self) -> Option<&Arc<Known>> {
+        self.account.as_ref().map(|account| &account.user)
     }
 
     /// Whether only this router's own file names its user, `now` and when the command began.

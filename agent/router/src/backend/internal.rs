@@ -5,10 +5,10 @@ use vt_wire::Capabilities;
 use vt_wire::error_code::ErrorCode;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use vt_wire::response::ErrPacket;
-use vt_wire::scanner::Answer;
+use vt_wire::scanner::{Answer, Summary};
 
 use super::sink::Sink;
-use super::{Failure, Request, Savepoint, Target, Worker, single};
+use super::{Failure, Request, Savepoint, Target, Worker, settle, single};
 use crate::analysis::analyse;
 use crate::backend::renamed::packets;
 use crate::error::RouterError;
@@ -85,9 +85,27 @@ pub async fn run(
 ) -> Result<Vec<u8>, Failure> {
     let mut answer = Vec::new();
     let summary = single::run(worker, state, &mut Sink::Kept(&mut answer), request).await?;
+    Ok(without_error((summary, answer))?.1)
+}
+
+/// The same with a state that was made for this one request. Its connection is released.
+pub async fn run_once(
+    worker: &Worker,
+    state: &mut State,
+    request: &mut Request,
+) -> Result<(Summary, Vec<u8>), Failure> {
+    let mut answer = Vec::new();
+    let mut sink = Sink::Kept(&mut answer);
+    let result = Box::pin(single::run(worker, state, &mut sink, request)).await;
+    settle::release(worker, state);
+    without_error((result?, answer))
+}
+
+/// Turns a server's error into a failure.
+pub fn without_error((summary, answer): (Summary, Vec<u8>)) -> Result<(Summary, Vec<u8>), Failure> {
     match summary.error {
-        None => Ok(answer),
         Some(code) => Err(server_error(&answer, code).into()),
+        None => Ok((summary, answer)),
     }
 }
 
@@ -97,10 +115,6 @@ pub fn server_error(answer: &[u8], code: ErrorCode) -> RouterError {
     let (_, payload) = packets(answer).last().unwrap_or_default();
     match ErrPacket::parse(payload) {
         Ok(error) => error.into(),
-        Err(_) => RouterError::OfServer {
-            code,
-            sql_state: *b"HY000",
-            message: format!("error {code}"),
-        },
+        Err(_) => RouterError::of_server(code, b"HY000", format!("error {code}")),
     }
 }

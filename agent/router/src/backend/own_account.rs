@@ -15,9 +15,8 @@ use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 use vt_wire::{Capabilities, collation};
 
-use super::internal::{request, server_error};
-use super::sink::Sink;
-use super::{Failure, Target, Worker, settle, single};
+use super::internal::{request, run_once};
+use super::{Failure, Target, Worker};
 use crate::error::RouterError;
 use crate::observe::processlist::Process;
 use crate::state::State;
@@ -29,7 +28,14 @@ pub struct OwnAccount<'a> {
     pub process: &'a Arc<Process>,
 }
 
-impl OwnAccount<'_> {
+impl<'a> OwnAccount<'a> {
+    /// For work on behalf of this session.
+    #[must_use]
+    pub fn of(worker: &'a Worker, state: &'a State) -> Self {
+        let process = &state.process;
+        Self { worker, process }
+    }
+
     /// A session without a user logs in with the router's account.
     #[must_use]
     pub fn session(self) -> State {
@@ -76,20 +82,7 @@ impl OwnAccount<'_> {
         // Nothing stays on the connection that the next statement would have to remove.
         (request.traits, request.keeps_insert_id) = (Traits::NONE, true);
         request.target = Some(target);
-        let (worker, mut answer) = (self.worker.side(), Vec::new());
-        let result = Box::pin(single::run(
-            worker,
-            &mut state,
-            &mut Sink::Kept(&mut answer),
-            &mut request,
-        ))
-        .await;
-        settle::release(worker, &mut state);
-        let summary = result?;
-        match summary.error {
-            Some(code) => Err(server_error(&answer, code).into()),
-            None => Ok((summary, answer)),
-        }
+        run_once(self.worker.side(), &mut state, &mut request).await
     }
 }
 

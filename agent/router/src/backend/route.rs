@@ -91,7 +91,7 @@ pub fn resolve(
         };
     };
     // The newest rights: they may change while a statement waits, and servers forget the passwords of earlier ones.
-    let known = state.account.as_ref().map(|account| &account.user);
+    let known = state.known_user();
     let user = snapshot.user(&state.user).or(known);
     // The routers' own account may do everything, so it stands in only for a user who may, too.
     if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {

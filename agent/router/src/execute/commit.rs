@@ -5,9 +5,11 @@ use vt_interpreter::plan_orphan_deletion;
 use vt_planner::sharding::{Entries, Refusal};
 
 use super::Executor;
-use crate::backend::internal::server_error;
-use crate::backend::sink::Goal;
+use super::record::record;
+use super::syntax::{ERRORS_AFTER_PARSING, is_usual};
+use crate::backend::internal::without_error;
 use crate::backend::{Failure, Request, Savepoint};
+use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
 use crate::state::TransactionEnd;
 use crate::transaction::{COMMIT, Committer};
@@ -24,7 +26,7 @@ impl Executor<'_> {
                 .transaction
                 .roll_back(worker, self.state, request, &mut answer)
                 .await;
-            self.record(request, result.as_ref(), started);
+            record(self.worker, self.state, request, result.as_ref(), started);
             return result.map(|_| answer);
         }
         if self.transaction.has_open_part(self.state)
@@ -35,7 +37,7 @@ impl Executor<'_> {
                 // If the transaction was lost meanwhile, the client's COMMIT ends it.
                 self.state.broken = None;
             }
-            self.record(request, Err(&failure), started);
+            record(self.worker, self.state, request, Err(&failure), started);
             return Err(failure);
         }
         let by_client = (&mut *request, Committer::Client);
@@ -43,7 +45,13 @@ impl Executor<'_> {
             .transaction
             .commit(worker, self.state, by_client, &mut answer)
             .await;
-        self.record(request, result.as_ref().map(|it| &it.0), started);
+        record(
+            self.worker,
+            self.state,
+            request,
+            result.as_ref().map(|it| &it.0),
+            started,
+        );
         let (summary, is_committed) = result?;
         // Further statements would take the place of the errors and warnings that the client may ask for.
         if is_committed && summary.error.is_none() && summary.warnings == 0 {
@@ -61,10 +69,41 @@ impl Executor<'_> {
             .transaction
             .commit(self.worker, self.state, by_router, &mut answer)
             .await;
-        self.record(&mut request, result.as_ref().map(|it| &it.0), started);
-        match result?.0.error {
-            Some(code) => Err(server_error(&answer, code).into()),
-            None => Ok(()),
+        record(
+            self.worker,
+            self.state,
+            &mut request,
+            result.as_ref().map(|it| &it.0),
+            started,
+        );
+        without_error((result?.0, answer)).map(drop)
+    }
+
+    /// Commits the open transaction, if there is one, as a server does before it runs `sql`.
+    pub async fn commit_before(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        if !self.transaction.has_open_part(self.state) {
+            return Ok(());
+        }
+        self.check_syntax(sql).await?;
+        self.commit_silently().await
+    }
+
+    /// Fails with the server's error if it cannot parse the first statement of `sql`.
+    pub async fn check_syntax(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        if is_usual(sql, &self.state.lex) {
+            return Ok(());
+        }
+        let end = vt_sql::classify(sql, &self.state.lex)
+            .rest
+            .unwrap_or(sql.len());
+        let statement = self.here(&sql[..end]);
+        match Box::pin(self.prepare_only(&statement)).await {
+            Err(Failure::Answer(RouterError::OfServer { code, .. }))
+                if ERRORS_AFTER_PARSING.contains(&code) =>
+            {
+                Ok(())
+            }
+            prepared => prepared.map(drop),
         }
     }
 
@@ -79,10 +118,7 @@ impl Executor<'_> {
             .unwrap_or_default()
             .to_vec();
         request.target = self.state.lease_target();
-        let mut answer = Vec::new();
-        let summary = self
-            .run(request, QueryKind::transaction, Goal::Kept(&mut answer))
-            .await?;
+        let (summary, answer) = self.run_kept(request, QueryKind::transaction).await?;
         if summary.error.is_none() {
             self.transaction
                 .spread_savepoint(self.worker, self.state, &sql, what)

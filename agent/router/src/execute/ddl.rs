@@ -18,16 +18,18 @@ use vt_wire::response::ErrPacket;
 use vt_wire::result_set::TextResult;
 
 use self::tables::TableDdl;
+use super::metadata::MetadataQuery;
 use super::sequences::COUNTER_TABLE;
 use super::variables::has_variable_in_trigger;
 use super::{Executor, Reply, ServerStatement, sums};
 use crate::analysis::{Analysis, analyse};
-use crate::backend::Failure;
 use crate::backend::internal::server_error;
 use crate::backend::renamed::renamed;
+use crate::backend::{Failure, Worker};
 use crate::catalog::{Home, Names, StatementCatalog};
 use crate::definitions::announce_ddl;
 use crate::error::RouterError;
+use crate::state::State;
 
 /// A definition, as each shard takes it.
 #[derive(Debug)]
@@ -53,7 +55,20 @@ struct Defined {
     changes: Option<Changes>,
 }
 
-impl Executor<'_> {
+/// Turns a client's statement into a [`Ddl`], without I/O.
+#[derive(Clone, Copy)]
+pub(super) struct DdlPlanner<'a> {
+    pub worker: &'a Worker,
+    pub state: &'a State,
+}
+
+/// Runs a [`Ddl`] in its shards, with the checks before it and the updates after it.
+pub(super) struct DdlRun<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+    pub ddl: &'e Ddl,
+}
+
+impl DdlPlanner<'_> {
     /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
     pub(super) fn table_status(
         &self,
@@ -85,12 +100,12 @@ impl Executor<'_> {
             .any(|name| varying.clone().any(|it| name.eq_ignore_ascii_case(it)))
         {
             let what = "SHOW TABLE STATUS with a condition on sizes or times; filter its rows in the client";
-            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+            return Err(RouterError::construct(what));
         }
         let mut statements = Vec::new();
         for (index, shard) in home.shards.iter().enumerate() {
             let target = Some(self.worker.catalog.target(shard)?);
-            if let Some(query) = self.ask_shard_about(catalog, analysis, sql, index)? {
+            if let Some(query) = MetadataQuery::of(self.state, catalog, analysis, sql, index)? {
                 let sql = query.part.text.bytes;
                 statements.push(ServerStatement { target, sql });
             }
@@ -117,7 +132,7 @@ impl Executor<'_> {
         let several = || {
             let what = "DDL that names tables of several keyspaces; to move a table, create it in its new keyspace and copy \
                         its rows with INSERT ... SELECT";
-            RouterError::OverShards(Refusal::Construct(what.to_owned()))
+            RouterError::construct(what)
         };
         let home = catalog.home().ok_or_else(several)?;
         let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
@@ -131,7 +146,7 @@ impl Executor<'_> {
         }
         if catalog.chosen.is_some() && (definition.is_temporary || definition.source.is_some()) {
             let what = "temporary tables and CREATE TABLE ... SELECT in a session that targets several shards; USE one shard, or the keyspace";
-            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+            return Err(RouterError::construct(what));
         }
         let is_temporary = self.is_of_temporary_tables(&home, &definition)?;
         let shards = &home.shards[..if is_temporary { 1 } else { home.shards.len() }];
@@ -141,7 +156,7 @@ impl Executor<'_> {
         {
             let what =
                 "user variables in DDL, because only one replica set has them; use literal values";
-            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+            return Err(RouterError::construct(what));
         }
         if !is_temporary {
             self.check_sources(&definition, sql)?;
@@ -164,26 +179,45 @@ impl Executor<'_> {
             names: Rc::clone(home.names),
         })
     }
+}
 
+/// Runs DDL that the router has written as a client would.
+pub async fn run_own_ddl(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
+    let analysis = analyse(sql, &executor.state.lex)?;
+    let catalog = executor
+        .worker
+        .catalog_for(executor.state, &analysis.schemas, true);
+    let catalog = catalog.ok_or(Refusal::Confused)?;
+    let ddl = &executor
+        .ddl_planner()
+        .define(&catalog, analysis.traits, sql)?;
+    match (DdlRun { executor, ddl }).run(1).await? {
+        Reply::Packets(answer) => Err(server_error(&answer, UNKNOWN_ERROR).into()),
+        _ => Ok(()),
+    }
+}
+
+impl DdlRun<'_, '_> {
     /// What some shards have already is no error, so that sending it again finishes a broken run.
-    pub(super) async fn run_ddl(&mut self, ddl: &Ddl, sequence: u8) -> Result<Reply, Failure> {
+    pub(super) async fn run(&mut self, sequence: u8) -> Result<Reply, Failure> {
+        let ddl = self.ddl;
         if let Some(first) = ddl.statements.first().filter(|_| ddl.commits) {
-            self.commit_before(&first.sql).await?;
+            self.executor.commit_before(&first.sql).await?;
         }
         let result = match &ddl.tables {
-            _ if ddl.has_rows => self.sum_in_turn(ddl).await.map(|it| (it, None)),
-            Some(tables) => self.change_tables(ddl, tables).await,
+            _ if ddl.has_rows => self.sum_in_turn().await.map(|it| (it, None)),
+            Some(tables) => self.change_tables(tables).await,
             None => self
-                .define_in_turn(ddl, (0..ddl.statements.len()).collect())
+                .define_in_turn((0..ddl.statements.len()).collect())
                 .await
                 .map(|it| (it.answer, None)),
         };
         if !ddl.has_rows {
-            self.worker.catalog.forget(&ddl.keyspace);
+            self.executor.worker.catalog.forget(&ddl.keyspace);
         }
         // Temporary tables commit nothing.
         if ddl.commits && !ddl.has_rows {
-            announce_ddl(self.shared).await;
+            announce_ddl(self.executor.shared).await;
         }
         Ok(match result? {
             (_, Some(changes)) => Reply::Changed(changes, sequence),
@@ -193,26 +227,15 @@ impl Executor<'_> {
         })
     }
 
-    /// Runs DDL that the router has written as a client would.
-    pub async fn run_own_ddl(&mut self, sql: &[u8]) -> Result<(), Failure> {
-        let analysis = analyse(sql, &self.state.lex)?;
-        let catalog = self.worker.catalog_for(self.state, &analysis.schemas, true);
-        let ddl = self.define(&catalog.ok_or(Refusal::Confused)?, analysis.traits, sql)?;
-        match self.run_ddl(&ddl, 1).await? {
-            Reply::Packets(answer) => Err(server_error(&answer, UNKNOWN_ERROR).into()),
-            _ => Ok(()),
-        }
-    }
-
     /// Runs it in the shards with these indexes.
-    async fn define_in_turn(&mut self, ddl: &Ddl, order: Vec<usize>) -> Result<Defined, Failure> {
-        let (mut defined, mut known) = (None, None);
+    async fn define_in_turn(&mut self, order: Vec<usize>) -> Result<Defined, Failure> {
+        let (ddl, mut defined, mut known) = (self.ddl, None, None);
         let mut count = ddl.statements.len() - order.len();
         let mut changed = ddl.tables.iter().flat_map(|it| &it.changes.tables);
         let is_copied = changed.any(|it| ddl.copied.contains(it));
         let mut affected_rows = 0;
         for index in order {
-            let (summary, answer) = self.ask(&ddl.statements[index]).await?;
+            let (summary, answer) = self.executor.ask(&ddl.statements[index]).await?;
             match summary.error {
                 Some(code) if ddl.done.contains(&code) => known = known.or(Some(answer)),
                 Some(_) if count == 0 => {
@@ -237,11 +260,7 @@ impl Executor<'_> {
                 }
             }
         }
-        if let Some(Defined {
-            changes: Some(changes),
-            ..
-        }) = &mut defined
-        {
+        if let Some(changes) = defined.as_mut().and_then(|it| it.changes.as_mut()) {
             changes.affected_rows = affected_rows;
         }
         Ok(defined.unwrap_or(Defined {
@@ -262,13 +281,15 @@ impl Executor<'_> {
             target: statement.target.clone(),
             sql: b"SHOW WARNINGS".to_vec(),
         };
-        Ok(Changes::of_warnings(self.result_of(&show).await?.rows))
+        Ok(Changes::of_warnings(
+            self.executor.result_of(&show).await?.rows,
+        ))
     }
 
-    async fn sum_in_turn(&mut self, ddl: &Ddl) -> Result<Vec<u8>, Failure> {
-        let mut sum = TextResult::default();
+    async fn sum_in_turn(&mut self) -> Result<Vec<u8>, Failure> {
+        let (ddl, mut sum) = (self.ddl, TextResult::default());
         for text in &ddl.statements {
-            let mut result = self.result_of(text).await?;
+            let mut result = self.executor.result_of(text).await?;
             result
                 .rows
                 .retain(|it| it.first().and_then(Option::as_deref) != Some(COUNTER_TABLE));
@@ -285,8 +306,8 @@ impl Executor<'_> {
             };
             sums::add(&mut sum, result, is_copy);
         }
-        let mut answer = Vec::new();
-        sum.put(&mut answer, 1, self.state.status, self.state.capabilities);
+        let (state, mut answer) = (&self.executor.state, Vec::new());
+        sum.put(&mut answer, 1, state.status, state.capabilities);
         Ok(answer)
     }
 }

@@ -10,8 +10,10 @@ use vt_sql::value::hex;
 
 use super::Executor;
 use crate::analysis::Analysis;
-use crate::backend::Failure;
+use crate::backend::own_account::OwnAccount;
+use crate::backend::{Failure, Worker};
 use crate::catalog::StatementCatalog;
+use crate::state::State;
 
 impl Executor<'_> {
     pub(super) async fn check_functions(
@@ -32,7 +34,7 @@ impl Executor<'_> {
                         keyspace, call it by its name alone, and read only tables of that keyspace";
             return Err(Refusal::Construct(what.to_owned()).into());
         }
-        let unusable = self.unusable_functions(catalog).await?;
+        let unusable = read_unusable(self.worker, self.state, catalog).await?;
         if let Some((name, _)) = calls.iter().find(|it| unusable.contains(&it.0)) {
             return Err(Refusal::Construct(format!(
                 "the stored function {name}, which uses tables or the session's state and would see only one shard; put its expression \
@@ -43,31 +45,31 @@ impl Executor<'_> {
         self.context.has_checked_functions = true;
         Ok(())
     }
+}
 
-    async fn unusable_functions(
-        &self,
-        catalog: &StatementCatalog,
-    ) -> Result<Rc<BTreeSet<String>>, Failure> {
-        let known = catalog.unusable_functions().ok_or(Refusal::Confused)?;
-        if let Some(known) = known.get() {
-            return Ok(Rc::clone(known));
-        }
-        let shard = catalog.any_shard(self.state.database_name(), &self.worker.topology.load());
-        let shard = shard.ok_or(Refusal::Confused)?;
-        let sql = format!(
-            "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND routine_schema = 0x{}",
-            hex(shard.schema.as_bytes())
-        );
-        let rows = self
-            .own_account()
-            .catalog_rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
-            .await?;
-        let all = rows.into_iter().filter_map(|row| {
-            let [name, body] = <[_; 2]>::try_from(row).ok()?;
-            Some((String::from_utf8_lossy(&name?).into_owned(), body))
-        });
-        Ok(Rc::clone(known.get_or_init(|| {
-            Rc::new(unusable_functions(&Vec::from_iter(all)))
-        })))
+async fn read_unusable(
+    worker: &Worker,
+    state: &State,
+    catalog: &StatementCatalog,
+) -> Result<Rc<BTreeSet<String>>, Failure> {
+    let known = catalog.unusable_functions().ok_or(Refusal::Confused)?;
+    if let Some(known) = known.get() {
+        return Ok(Rc::clone(known));
     }
+    let shard = catalog.any_shard(state.database_name(), &worker.topology.load());
+    let shard = shard.ok_or(Refusal::Confused)?;
+    let sql = format!(
+        "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND routine_schema = 0x{}",
+        hex(shard.schema.as_bytes())
+    );
+    let rows = OwnAccount::of(worker, state)
+        .catalog_rows(&Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql))
+        .await?;
+    let all = rows.into_iter().filter_map(|row| {
+        let [name, body] = <[_; 2]>::try_from(row).ok()?;
+        Some((String::from_utf8_lossy(&name?).into_owned(), body))
+    });
+    Ok(Rc::clone(known.get_or_init(|| {
+        Rc::new(unusable_functions(&Vec::from_iter(all)))
+    })))
 }

@@ -5,11 +5,13 @@ use std::rc::Rc;
 use vt_planner::vitess::Directives;
 use vt_proto::ids::ReplicaSetName;
 
-use super::Executor;
+use super::Context;
+use crate::Shared;
+use crate::backend::Worker;
 use crate::backend::diagnostics::Diagnostics;
 use crate::catalog::{StatementCatalog, is_open};
 use crate::error::RouterError;
-use crate::state::{Role, Timer};
+use crate::state::{Role, State, Timer};
 
 /// They end with the command.
 pub(super) struct Limits {
@@ -18,32 +20,35 @@ pub(super) struct Limits {
     left_out: Vec<Rc<ReplicaSetName>>,
 }
 
-impl Executor<'_> {
+impl Context {
     /// Reads the directives of a query and starts its clock, once for all its parts. No client can raise the router's own limit.
-    pub fn begin_limits(&mut self, sql: &[u8]) -> Result<(), RouterError> {
-        if self.context.limits.is_some() {
+    pub fn begin_limits(
+        &mut self,
+        worker: &Worker,
+        state: &mut State,
+        sql: &[u8],
+    ) -> Result<(), RouterError> {
+        if self.limits.is_some() {
             return Ok(());
         }
-        let mut directives = Directives::find(sql, &self.state.lex);
+        let mut directives = Directives::find(sql, &state.lex);
         if let Some(wrong) = directives.wrong.pop() {
             return Err(RouterError::WrongDirective(wrong));
         }
         let of_text = directives
             .query_timeout_ms
             .map(|it| (it, "QUERY_TIMEOUT_MS"));
-        let of_session = self
-            .state
+        let of_session = state
             .variables
             .query_timeout_ms
             .map(|it| (it, "query_timeout"));
-        let of_router = self
-            .worker
+        let of_router = worker
             .statement_time_max
             .map(|it| (it.as_millis() as u64, "statement_time_max_s"));
         let own = of_text.or(of_session).filter(|it| it.0 > 0);
         let limit = own.into_iter().chain(of_router).min();
-        self.state.timer = limit.map(|it| Box::new(Timer::start(&self.state.process, it)));
-        self.context.limits = Some(Box::new(Limits {
+        state.timer = limit.map(|it| Box::new(Timer::start(&state.process, it)));
+        self.limits = Some(Box::new(Limits {
             directives,
             left_out: Vec::new(),
         }));
@@ -51,12 +56,18 @@ impl Executor<'_> {
     }
 
     /// Tells the planner how far the statement may go.
-    pub(super) fn limit_plan(&self, catalog: &mut StatementCatalog) {
-        let directives = self.context.limits.as_ref().map(|it| &it.directives);
-        catalog.may_scatter = !self.state.variables.no_scatter(&self.worker.reads)
+    pub(super) fn limit_plan(
+        &self,
+        worker: &Worker,
+        shared: &Shared,
+        state: &State,
+        catalog: &mut StatementCatalog,
+    ) {
+        let directives = self.limits.as_ref().map(|it| &it.directives);
+        catalog.may_scatter = !state.variables.no_scatter(&worker.reads)
             || directives.is_some_and(|it| it.allow_scatter);
         // Fetched rows travel inside one statement, so nothing lifts the limit of a packet.
-        let (usual, packet) = (self.shared.shipped_bytes_max, self.shared.packet_length_max);
+        let (usual, packet) = (shared.shipped_bytes_max, shared.packet_length_max);
         catalog.shipped_bytes_max = match directives.is_some_and(|it| it.ignore_max_memory_rows) {
             true => usual.max(packet),
             false => usual,
@@ -64,17 +75,21 @@ impl Executor<'_> {
     }
 
     /// With SCATTER_ERRORS_AS_WARNINGS: tells the planner which replica sets have no server to answer.
-    pub(super) fn leave_out(&mut self, catalog: &mut StatementCatalog) {
+    pub(super) fn leave_out(
+        &mut self,
+        worker: &Worker,
+        state: &State,
+        catalog: &mut StatementCatalog,
+    ) {
         let Some(limits) = self
-            .context
             .limits
             .as_mut()
             .filter(|it| it.directives.scatter_errors_as_warnings)
         else {
             return;
         };
-        let snapshot = self.worker.topology.load();
-        let takes_replicas = self.state.role() != Role::Primary;
+        let snapshot = worker.topology.load();
+        let takes_replicas = state.role() != Role::Primary;
         for (number, target) in catalog.targets() {
             let set = snapshot.replica_set(&target.replica_set);
             let has_replica = set.is_some_and(|set| set.replicas.iter().any(|it| it.healthy));
@@ -88,7 +103,7 @@ impl Executor<'_> {
 
     /// A warning for each replica set that the answer lacks.
     pub(super) fn warn_of_left_out(&self, diagnostics: &mut Diagnostics) {
-        for set in self.context.limits.iter().flat_map(|it| &it.left_out) {
+        for set in self.limits.iter().flat_map(|it| &it.left_out) {
             diagnostics.add("Warning", &RouterError::LeftOut(set.to_string()));
         }
     }

@@ -12,6 +12,7 @@ use vt_wire::Capabilities;
 use vt_wire::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
 use vt_wire::response::LOCAL_INFILE_BYTE;
 
+use super::spelling::check_name_charset;
 use super::{Executor, Reply};
 use crate::backend::Failure;
 use crate::backend::sink::write_within;
@@ -25,6 +26,7 @@ const LOCAL_FILES_DISABLED: u16 = 3948;
 
 /// The file as it arrives.
 struct Upload {
+    load: LoadData,
     bytes: Vec<u8>,
     is_complete: bool,
     /// An empty packet that follows a full one only ends that packet.
@@ -33,173 +35,153 @@ struct Upload {
     sequence: u8,
 }
 
-impl Executor<'_> {
-    pub(super) async fn load_data(
-        &mut self,
-        catalog: &mut StatementCatalog,
-        sql: &[u8],
-        sequence: u8,
-    ) -> Result<Reply, Failure> {
-        self.check_name_charset(sql)?;
-        let mut load = LoadData::parse(sql, &self.state.lex)?;
-        if !self.state.capabilities.contains(Capabilities::LOCAL_FILES) {
-            return Err(Failure::Answer(RouterError::OfServer {
-                code: LOCAL_FILES_DISABLED,
-                sql_state: *b"42000",
-                message: "Loading local data is disabled; this must be enabled on both the client and server sides".to_owned(),
-            }));
-        }
-        self.describe_target(catalog, &mut load).await?;
-        let mut wire = Vec::new();
-        let mut upload = Upload {
-            sequence: put_packet(
-                &mut wire,
-                sequence,
-                &[&[LOCAL_INFILE_BYTE], &load.file[..]].concat(),
-            ),
-            bytes: Vec::new(),
-            is_complete: false,
-            was_full: false,
-        };
-        let limit = self.worker.client_write_time_max;
-        write_within(self.client, &self.state.process, limit, &wire)
-            .await
-            .map_err(Failure::Client)?;
-        let done = self
-            .at_one_time(async |this| this.store_atomically(&mut load, &mut upload).await)
-            .await;
-        // A client reads no answer before it has sent all of its file.
-        while !upload.is_complete && !matches!(done, Err(Failure::Client(_))) {
-            upload.bytes.clear();
-            self.receive(&mut upload).await?;
-        }
-        self.client.begin_answer();
-        match done {
-            Ok(changes) => Ok(Reply::Changed(changes, upload.sequence)),
-            Err(Failure::Answer(error)) => Err(Failure::AnswerAfterPart(error, upload.sequence)),
-            Err(failure) => Err(failure),
-        }
+pub(super) async fn load_data(
+    executor: &mut Executor<'_>,
+    catalog: &mut StatementCatalog,
+    sql: &[u8],
+    sequence: u8,
+) -> Result<Reply, Failure> {
+    check_name_charset(executor.state, sql)?;
+    let mut load = LoadData::parse(sql, &executor.state.lex)?;
+    if !executor
+        .state
+        .capabilities
+        .contains(Capabilities::LOCAL_FILES)
+    {
+        return Err(Failure::Answer(RouterError::of_server(
+            LOCAL_FILES_DISABLED,
+            b"42000",
+            "Loading local data is disabled; this must be enabled on both the client and server sides",
+        )));
     }
-
-    async fn describe_target(
-        &mut self,
-        catalog: &mut StatementCatalog,
-        load: &mut LoadData,
-    ) -> Result<(), Failure> {
-        let keyspace = match &load.keyspace {
-            Some(name) => String::from_utf8_lossy(name).into_owned(),
-            None => self.state.database_name().to_owned(),
-        };
-        self.resolve_table(catalog, (&keyspace, &load.table))
-            .await?;
-        let name = catalog.spelling(&keyspace, &load.table).into_owned();
-        let shard = self.any_shard(catalog, &keyspace)?;
-        let mut temporary = self.state.pins.temporary_tables.iter();
-        let columns: Vec<Column> =
-            match temporary.find(|it| it.keyspace == keyspace && it.name == name) {
-                Some(table) => table.columns.clone(),
-                None => {
-                    let rows = self
-                        .query_catalog(&shard, Column::query(&shard.schema, &load.table))
-                        .await?;
-                    rows.into_iter().filter_map(Column::of_row).collect()
-                }
-            };
-        if columns.is_empty() {
-            let table = String::from_utf8_lossy(&load.table).into_owned();
-            return Err(Refusal::UnknownTable { keyspace, table }.into());
-        }
-        let sql = format!(
-            "SELECT CAST(default_character_set_name AS BINARY) FROM information_schema.schemata WHERE schema_name = 0x{} LIMIT 1",
-            hex(shard.schema.as_bytes())
-        );
-        let charset = self
-            .query_catalog(&shard, sql)
-            .await?
-            .into_iter()
-            .flatten()
-            .flatten()
-            .next();
-        Ok(load.complete(
-            &columns,
-            &String::from_utf8_lossy(&charset.unwrap_or_default()),
-        )?)
+    describe_target(executor, catalog, &mut load).await?;
+    let mut wire = Vec::new();
+    let request = [&[LOCAL_INFILE_BYTE], &load.file[..]].concat();
+    let mut upload = Upload {
+        sequence: put_packet(&mut wire, sequence, &request),
+        bytes: Vec::new(),
+        is_complete: false,
+        was_full: false,
+        load,
+    };
+    let limit = executor.worker.client_write_time_max;
+    write_within(executor.client, &executor.state.process, limit, &wire)
+        .await
+        .map_err(Failure::Client)?;
+    let done = executor
+        .at_one_time(async |it| upload.store_atomically(it).await)
+        .await;
+    // A client reads no answer before it has sent all of its file.
+    while !upload.is_complete && !matches!(done, Err(Failure::Client(_))) {
+        upload.bytes.clear();
+        upload.receive(executor).await?;
     }
+    executor.client.begin_answer();
+    match done {
+        Ok(changes) => Ok(Reply::Changed(changes, upload.sequence)),
+        Err(Failure::Answer(error)) => Err(Failure::AnswerAfterPart(error, upload.sequence)),
+        Err(failure) => Err(failure),
+    }
+}
 
-    async fn store_atomically(
-        &mut self,
-        load: &mut LoadData,
-        upload: &mut Upload,
-    ) -> Result<Changes, Failure> {
+async fn describe_target(
+    executor: &mut Executor<'_>,
+    catalog: &mut StatementCatalog,
+    load: &mut LoadData,
+) -> Result<(), Failure> {
+    let keyspace = match &load.keyspace {
+        Some(name) => String::from_utf8_lossy(name).into_owned(),
+        None => executor.state.database_name().to_owned(),
+    };
+    executor
+        .resolve_table(catalog, (&keyspace, &load.table))
+        .await?;
+    let name = catalog.spelling(&keyspace, &load.table).into_owned();
+    let shard = executor.any_shard(catalog, &keyspace)?;
+
+    let columns: Vec<Column> = match executor.state.pins.temporary_table(&keyspace, &name) {
+        Some(table) => table.columns.clone(),
+        None => {
+            let rows = executor
+                .query_catalog(&shard, Column::query(&shard.schema, &load.table))
+                .await?;
+            rows.into_iter().filter_map(Column::of_row).collect()
+        }
+    };
+    if columns.is_empty() {
+        let table = String::from_utf8_lossy(&load.table).into_owned();
+        return Err(Refusal::UnknownTable { keyspace, table }.into());
+    }
+    let sql = format!(
+        "SELECT CAST(default_character_set_name AS BINARY) FROM information_schema.schemata WHERE schema_name = 0x{} LIMIT 1",
+        hex(shard.schema.as_bytes())
+    );
+    let charset = executor.query_catalog(&shard, sql).await?.concat().pop();
+    let charset = charset.flatten().unwrap_or_default();
+    Ok(load.complete(&columns, &String::from_utf8_lossy(&charset))?)
+}
+
+impl Upload {
+    async fn store_atomically(&mut self, executor: &mut Executor<'_>) -> Result<Changes, Failure> {
         let mut done;
-        if self.begin_implicit(None).await? {
-            done = self.store(load, upload).await;
+        if executor.begin_implicit(None).await? {
+            done = self.store(executor).await;
             if done.is_ok() {
-                self.state.stop_interrupts();
-                done = self.commit_silently().await.and(done);
+                executor.state.stop_interrupts();
+                done = executor.commit_silently().await.and(done);
             }
         } else {
-            done = self
-                .undone_on_failure(async |this| this.store(load, upload).await)
+            done = executor
+                .undone_on_failure(async |it| self.store(it).await)
                 .await;
         }
-        let was_implicit = self.end_implicit(done.is_err()).await;
-        self.finish_write(done, was_implicit).await
+        let was_implicit = executor.end_implicit(done.is_err()).await;
+        executor.finish_write(done, was_implicit).await
     }
 
-    async fn store(
-        &mut self,
-        load: &mut LoadData,
-        upload: &mut Upload,
-    ) -> Result<Changes, Failure> {
+    async fn store(&mut self, executor: &mut Executor<'_>) -> Result<Changes, Failure> {
         let (mut total, mut rows_before) = (Changes::default(), 0);
-        while !upload.is_complete {
+        while !self.is_complete {
             // What is left is the start of a line. Each attempt at a long line gets twice as much.
-            let wanted = BATCH_BYTES.max(2 * upload.bytes.len());
-            if upload.bytes.len() > self.shared.packet_length_max {
-                return Err(
-                    RouterError::ShardStatementTooLong(self.shared.packet_length_max).into(),
-                );
+            let wanted = BATCH_BYTES.max(2 * self.bytes.len());
+            let limit = executor.shared.packet_length_max;
+            if self.bytes.len() > limit {
+                return Err(RouterError::ShardStatementTooLong(limit).into());
             }
-            while !upload.is_complete && upload.bytes.len() < wanted {
-                self.receive(upload).await?;
+            while !self.is_complete && self.bytes.len() < wanted {
+                self.receive(executor).await?;
             }
-            let mut batch = load.batch(&upload.bytes, upload.is_complete);
-            upload.bytes.drain(..batch.length);
+            let mut batch = self.load.batch(&self.bytes, self.is_complete);
+            self.bytes.drain(..batch.length);
             if batch.rows == 0 {
                 continue;
             }
-            let step = Step {
-                what: StepKind::Statement(std::mem::take(&mut batch.sql)),
-                counts: true,
-                twice: false,
-                inserts_one: false,
-            };
+            let step = Step::new(StepKind::Statement(std::mem::take(&mut batch.sql)), true);
             total.add(warnings(&batch, rows_before));
-            total.add(run_steps(self, &[step], None).await?);
+            total.add(run_steps(executor, &[step], None).await?);
             rows_before += batch.rows;
         }
         Ok(total)
     }
 
     /// Adds one packet of the file.
-    async fn receive(&mut self, upload: &mut Upload) -> Result<(), Failure> {
+    async fn receive(&mut self, executor: &mut Executor<'_>) -> Result<(), Failure> {
         loop {
-            let input = self.client.input();
+            let input = executor.client.input();
             if let Some(header) = Header::peek(input)
                 && let Some(payload) = input.get(HEADER_LENGTH..HEADER_LENGTH + header.length)
             {
-                upload.bytes.extend_from_slice(payload);
-                upload.is_complete = header.length == 0 && !upload.was_full;
-                upload.was_full = header.length == PAYLOAD_LENGTH_MAX;
-                upload.sequence = header.sequence.wrapping_add(1);
-                self.client.consume(HEADER_LENGTH + header.length);
+                self.bytes.extend_from_slice(payload);
+                self.is_complete = header.length == 0 && !self.was_full;
+                self.was_full = header.length == PAYLOAD_LENGTH_MAX;
+                self.sequence = header.sequence.wrapping_add(1);
+                executor.client.consume(HEADER_LENGTH + header.length);
                 return Ok(());
             }
             let read = tokio::select! {
                 biased;
-                read = timeout(self.worker.client_write_time_max, self.client.fill()) => read,
-                () = self.state.process.ended() => Ok(Ok(0)),
+                read = timeout(executor.worker.client_write_time_max, executor.client.fill()) => read,
+                () = executor.state.process.ended() => Ok(Ok(0)),
             };
             if !matches!(read, Ok(Ok(1..))) {
                 return Err(Failure::Client(io::ErrorKind::ConnectionAborted.into()));

@@ -20,7 +20,12 @@ pub(super) fn is_lock_or_snapshot(kind: &Kind) -> bool {
     }
 }
 
-impl Executor<'_> {
+/// Opens a transaction whose snapshot covers all replica sets of a keyspace.
+pub struct ConsistentSnapshot<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+}
+
+impl ConsistentSnapshot<'_, '_> {
     /// Runs START TRANSACTION WITH CONSISTENT SNAPSHOT, LOCK TABLES or UNLOCK TABLES.
     pub(super) async fn lock_or_snapshot(
         &mut self,
@@ -28,7 +33,8 @@ impl Executor<'_> {
         kind: &Kind,
         sql: &[u8],
     ) -> Result<Changes, Failure> {
-        let words = Lexer::new(sql, &self.state.lex).filter(|it| it.kind == TokenKind::Word);
+        let words =
+            Lexer::new(sql, &self.executor.state.lex).filter(|it| it.kind == TokenKind::Word);
         let words: Vec<&[u8]> = words.map(|it| it.span.of(sql)).collect();
         let count = |word: &str| {
             words
@@ -38,24 +44,27 @@ impl Executor<'_> {
         };
         let is_reading_dump = count("WRITE") == 0 && count("READ") == count("LOCAL");
         let is_loading_dump = count("READ") == 0
-            && self.state.has_setting(b"unique_checks", b"OFF")
-            && self.state.has_setting(b"foreign_key_checks", b"OFF");
+            && self.executor.state.has_setting(b"unique_checks", b"OFF")
+            && self
+                .executor
+                .state
+                .has_setting(b"foreign_key_checks", b"OFF");
         if let Some(refusal) =
             Refusal::of_kind(kind).filter(|_| !is_reading_dump && !is_loading_dump)
         {
             return Err(refusal.into());
         }
-        let commits =
-            *kind != Kind::UnlockTables || std::mem::take(&mut self.context.has_dump_locks);
+        let commits = *kind != Kind::UnlockTables
+            || std::mem::take(&mut self.executor.context.has_dump_locks);
         if commits {
-            self.commit_before(sql).await?;
+            self.executor.commit_before(sql).await?;
         }
-        self.context.has_dump_locks = *kind == Kind::LockTables;
+        self.executor.context.has_dump_locks = *kind == Kind::LockTables;
         match kind {
             Kind::Begin(_) => self.begin_everywhere(catalog, sql).await?,
             // The session may have locked tables of an unsharded keyspace.
-            Kind::UnlockTables if self.state.pins.state => {
-                drop(self.require(&self.here(sql)).await?)
+            Kind::UnlockTables if self.executor.state.pins.state => {
+                drop(self.executor.require(&self.executor.here(sql)).await?)
             }
             Kind::LockTables if is_reading_dump => {
                 self.begin_everywhere(
@@ -71,14 +80,14 @@ impl Executor<'_> {
 
     /// Whether atomic commits may span these replica sets, so that their snapshots must be opened together.
     fn needs_gates(&self, targets: &[(usize, Target)]) -> bool {
-        let snapshot = self.worker.topology.load();
+        let snapshot = self.executor.worker.topology.load();
         let schemas = targets.iter().map(|it| &*it.1.schema);
         targets.len() > 1
-            && chosen_mode(&snapshot, self.state, schemas) != Some(TransactionMode::Multi)
+            && chosen_mode(&snapshot, self.executor.state, schemas) != Some(TransactionMode::Multi)
             && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
-            && matches!(self.state.role(), Role::Primary | Role::Split)
+            && matches!(self.executor.state.role(), Role::Primary | Role::Split)
             // MySQL ignores WITH CONSISTENT SNAPSHOT then.
-            && !self.transaction.is_below_repeatable_read(self.state)
+            && !self.executor.transaction.is_below_repeatable_read(self.executor.state)
     }
 
     /// Without gates, a replica set that has no primary joins when it is first used, as in any transaction.
@@ -89,20 +98,22 @@ impl Executor<'_> {
     ) -> Result<(), Failure> {
         let mut targets = replica_sets(catalog);
         let needs_gates = self.needs_gates(&targets);
-        targets.retain(|it| needs_gates || is_open(&self.worker.topology.load(), &it.1));
+        targets.retain(|it| needs_gates || is_open(&self.executor.worker.topology.load(), &it.1));
         let mut first = match needs_gates {
-            true => self.here(without_snapshot(begin, &self.state.lex)),
-            false => self.here(begin),
+            true => self
+                .executor
+                .here(without_snapshot(begin, &self.executor.state.lex)),
+            false => self.executor.here(begin),
         };
-        if !self.state.is_bound() {
+        if !self.executor.state.is_bound() {
             first.target = targets.first().map(|it| it.1.clone());
         }
-        self.require(&first).await?;
+        self.executor.require(&first).await?;
         let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
         let done = self.join_all(targets, needs_gates).await;
         // The client hears that it has no transaction, so what has begun ends with this statement.
         done.inspect_err(|_| {
-            self.transaction.set_implicit(true);
+            self.executor.transaction.set_implicit(true);
         })
     }
 
@@ -116,15 +127,19 @@ impl Executor<'_> {
         let replica_set = targets[0].replica_set.to_string();
         let first = targets.first().cloned();
         let mut done = self
+            .executor
             .transaction
-            .restart_unused(self.worker, self.state, first)
+            .restart_unused(self.executor.worker, self.executor.state, first)
             .await;
         if done.is_ok() {
             done = self.join_all(targets, true).await;
         }
         if done.is_err() {
-            self.transaction
-                .abort(self.worker, self.state, Broken::Replaced { replica_set });
+            self.executor.transaction.abort(
+                self.executor.worker,
+                self.executor.state,
+                Broken::Replaced { replica_set },
+            );
         }
         done
     }
@@ -132,11 +147,14 @@ impl Executor<'_> {
     async fn join_all(&mut self, targets: Vec<Target>, needs_gates: bool) -> Result<(), Failure> {
         for target in &targets {
             let (target, sql) = (Some(target.clone()), b"DO 0".to_vec());
-            self.require(&ServerStatement { target, sql }).await?;
+            self.executor
+                .require(&ServerStatement { target, sql })
+                .await?;
         }
         if needs_gates {
-            self.transaction
-                .open_snapshots(self.worker, self.state, targets)
+            self.executor
+                .transaction
+                .open_snapshots(self.executor.worker, self.executor.state, targets)
                 .await?;
         }
         Ok(())

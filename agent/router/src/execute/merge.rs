@@ -3,20 +3,18 @@
 
 use std::sync::Arc;
 
-use vt_planner::sharding::{Merged, Page, Part, Refusal};
+use vt_planner::sharding::{Merged, Page, Part};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
 use vt_wire::{Capabilities, Malformed, Reader};
 
 use super::{Executor, Reply};
-use crate::backend::diagnostics::Diagnostics;
 use crate::backend::renamed::{binary_lead, width};
 use crate::backend::sink::write_within;
-use crate::backend::streams::{Rows, Streams};
+use crate::backend::streams::Rows;
 use crate::backend::{Failure, Request};
 use crate::error::RouterError;
-use crate::net::socket::Channel;
 use crate::transaction::parallel::fill;
 
 /// A sort key begins with it, and has no other.
@@ -45,45 +43,36 @@ struct Merge<'a> {
     has_zero_date: bool,
 }
 
-impl Executor<'_> {
-    /// Runs queries at their replica sets at the same time, while `read` takes their rows.
-    pub(super) async fn read_in_parallel<T>(
-        &mut self,
-        requests: Vec<Request>,
-        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
-    ) -> Result<(T, Diagnostics), Failure> {
-        self.state.check_interrupt()?;
-        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
-            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
-                .await?;
-        }
-        let read = async |streams| read(streams, self.client).await;
-        self.transaction
-            .read_in_parallel(self.worker, self.state, requests, read)
-            .await
-    }
+/// Sends the client the rows of a plan.
+pub(super) struct RowSender<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+    /// The statement is a prepared one.
+    pub is_binary: bool,
+    /// Of the answer's first packet.
+    pub sequence: u8,
+}
 
+impl RowSender<'_, '_> {
     /// Sends the client the rows of all parts, `rows_max` at most unless `order` has a page. None: nothing was sent, because of
     /// [`Merged::has_zero_date`].
     pub(super) async fn send_rows(
         &mut self,
         (parts, order): (&[Part], Option<&Merged>),
         rows_max: u64,
-        is_binary: bool,
-        sequence: u8,
     ) -> Result<Option<Reply>, Failure> {
         let mut prepared = Vec::new();
         let requests = parts.iter().map(|part| {
-            let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
+            let statement = self.executor.statement_of(part.clone())?;
+            let request = self.executor.request_in(&statement, self.is_binary)?;
             prepared.extend(request.execution());
             Ok::<_, RouterError>(request)
         });
         let reply = match requests.collect() {
-            Ok(requests) => self.merge_rows(requests, order, rows_max, sequence).await,
+            Ok(requests) => self.merge_rows(requests, order, rows_max).await,
             Err(error) => Err(error.into()),
         };
         for id in prepared {
-            self.state.close_statement(id);
+            self.executor.state.close_statement(id);
         }
         reply
     }
@@ -93,7 +82,6 @@ impl Executor<'_> {
         requests: Vec<Request>,
         order: Option<&Merged>,
         rows_max: u64,
-        sequence: u8,
     ) -> Result<Option<Reply>, Failure> {
         let unpaged = Page {
             offset: 0,
@@ -101,23 +89,22 @@ impl Executor<'_> {
         };
         let mut merge = Merge {
             order,
-            capabilities: self.state.shared_capabilities(),
+            capabilities: self.executor.state.shared_capabilities(),
             is_binary: requests.iter().any(|it| it.prepared.is_some()),
             head: Vec::new(),
             columns: 0,
             last_key: Vec::new(),
             rows: 0,
             page: order.and_then(|it| it.page).unwrap_or(unpaged),
-            sequence,
+            sequence: self.sequence,
             out: Vec::new(),
             is_held: order.is_some_and(|it| it.page.is_some()),
             has_zero_date: false,
         };
-        let (process, limit) = (
-            Arc::clone(&self.state.process),
-            self.worker.client_write_time_max,
-        );
-        let read = self.read_in_parallel(requests, async |mut streams, client| {
+        let process = Arc::clone(&self.executor.state.process);
+        let limit = self.executor.worker.client_write_time_max;
+        let executor = &mut *self.executor;
+        let read = executor.read_in_parallel(requests, async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 let taken = merge.take(&mut streams.all);
@@ -146,7 +133,7 @@ impl Executor<'_> {
         if merge.is_held && merge.has_zero_date {
             return Ok(None);
         }
-        self.warn_of_left_out(&mut diagnostics);
+        self.executor.context.warn_of_left_out(&mut diagnostics);
         diagnostics.found_rows = Some(order.map_or(merge.rows, |it| it.found_rows(merge.rows)));
         diagnostics.sent_rows = merge.rows.saturating_sub(merge.page.offset);
         Ok(Some(Reply::EndOfRows(diagnostics, merge.sequence)))
@@ -254,5 +241,5 @@ fn key(row: &[u8]) -> &[u8] {
 }
 
 fn refusal(what: &str) -> RouterError {
-    RouterError::OverShards(Refusal::Construct(what.to_owned()))
+    RouterError::construct(what)
 }

@@ -11,10 +11,10 @@ use super::{Executor, ServerStatement};
 use crate::analysis::Analysis;
 use crate::backend::Failure;
 use crate::backend::renamed::renamed;
-use crate::backend::sink::Goal;
 use crate::catalog::{Home, Names, StatementCatalog};
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
+use crate::state::State;
 
 const INFORMATION_SCHEMA: &str = "information_schema";
 
@@ -26,24 +26,15 @@ pub struct MetadataQuery {
     names: Rc<Names>,
 }
 
-impl Executor<'_> {
-    /// Puts a question about the keyspace as the first shard takes it. None: the text asks for nothing of the kind.
-    pub(super) fn ask_about(
-        &self,
-        catalog: &StatementCatalog,
-        analysis: &Analysis,
-        sql: &[u8],
-    ) -> Result<Option<MetadataQuery>, RouterError> {
-        self.ask_shard_about(catalog, analysis, sql, 0)
-    }
-
-    pub(super) fn ask_shard_about(
-        &self,
+impl MetadataQuery {
+    /// Puts a question about the keyspace as this shard takes it. None: the text asks for nothing of the kind.
+    pub(super) fn of(
+        state: &State,
         catalog: &StatementCatalog,
         analysis: &Analysis,
         sql: &[u8],
         shard: usize,
-    ) -> Result<Option<MetadataQuery>, RouterError> {
+    ) -> Result<Option<Self>, RouterError> {
         let Some(Home {
             keyspace,
             shards,
@@ -60,7 +51,7 @@ impl Executor<'_> {
             schema: &shard.schema,
             shards: &all,
         };
-        let text = rewrite(sql, &self.state.lex, self.state.modes(), &place);
+        let text = rewrite(sql, &state.lex, state.modes(), &place);
         let text = text.map_err(RouterError::OverShards)?;
         let kind = &analysis.first.kind;
         let is_it = |name: &String| name.eq_ignore_ascii_case(INFORMATION_SCHEMA);
@@ -70,39 +61,35 @@ impl Executor<'_> {
         if *text == *sql && !is_about {
             return Ok(None);
         }
-        Ok(Some(MetadataQuery {
+        Ok(Some(Self {
             part: Part::new(shard.set, shard.schema.clone(), text.into_owned()),
             follows_last: analysis.traits.intersects(Traits::ASKS_BACK),
             names: Rc::clone(names),
         }))
     }
 
-    pub(super) fn metadata_statement(
+    pub(super) fn statement(
         &self,
-        query: &MetadataQuery,
+        executor: &Executor<'_>,
     ) -> Result<ServerStatement, RouterError> {
-        let mut statement = self.statement_of(query.part.clone())?;
-        if query.follows_last {
-            statement.target = self.transaction.last_target();
+        let mut statement = executor.statement_of(self.part.clone())?;
+        if self.follows_last {
+            statement.target = executor.transaction.last_target();
         }
         Ok(statement)
     }
 
     /// Returns the answer for the client.
-    pub(super) async fn run_metadata(
-        &mut self,
-        query: &MetadataQuery,
+    pub(super) async fn run(
+        &self,
+        executor: &mut Executor<'_>,
         is_binary: bool,
     ) -> Result<Vec<u8>, Failure> {
-        let mut request = self.request_in(&self.metadata_statement(query)?, is_binary)?;
-        let mut answer = Vec::new();
-        let result = self
-            .run(&mut request, QueryKind::read, Goal::Kept(&mut answer))
-            .await;
+        let mut request = executor.request_in(&self.statement(executor)?, is_binary)?;
+        let result = executor.run_kept(&mut request, QueryKind::read).await;
         if let Some(id) = request.execution() {
-            self.state.close_statement(id);
+            executor.state.close_statement(id);
         }
-        result?;
-        Ok(renamed(&answer, &query.names.renames, is_binary).map_err(RouterError::from)?)
+        Ok(renamed(&result?.1, &self.names.renames, is_binary).map_err(RouterError::from)?)
     }
 }

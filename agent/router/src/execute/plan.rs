@@ -4,8 +4,11 @@ use vt_interpreter::prepare;
 use vt_planner::sharding::{IdSpacing, Part, Plan, Refusal, Route};
 use vt_sql::{Kind, LexOptions, Lexer, Show, Statement, TokenKind, Traits, classify};
 
-use super::ddl::Ddl;
+use super::ddl::{Ddl, DdlPlanner};
+
 use super::metadata::MetadataQuery;
+use super::spelling::check_name_charset;
+use super::targeted::plan_targeted;
 use super::{Executor, variables};
 use crate::analysis::{Analysis, analyse, is_query};
 use crate::backend::{Failure, Target};
@@ -114,36 +117,31 @@ impl Executor<'_> {
         sql: &[u8],
     ) -> Result<Planned, Failure> {
         if catalog.chosen.is_some() {
-            return Ok(self.plan_targeted(catalog, analysis, sql)?);
+            return Ok(plan_targeted(self.ddl_planner(), catalog, analysis, sql)?);
         }
         let statement = &analysis.first;
         let refuse = |what: &str| Err(Refusal::Construct(what.to_owned()).into());
         if !is_of_session(&statement.kind) || matches!(statement.kind, Kind::Set(_) | Kind::Do) {
-            self.check_name_charset(sql)?;
+            check_name_charset(self.state, sql)?;
         }
-        if matches!(
-            statement.kind,
-            Kind::Ddl | Kind::Maintenance | Kind::Show(Show::TableLike)
-        ) {
+        let is_ddl = matches!(statement.kind, Kind::Ddl | Kind::Maintenance);
+        if is_ddl || statement.kind == Kind::Show(Show::TableLike) {
             Box::pin(self.resolve_names(catalog, &statement.kind, sql)).await?;
         }
         if analysis.traits.contains(Traits::STORED_FUNCTION) {
             Box::pin(self.check_functions(catalog, analysis, sql)).await?;
         }
-        if matches!(statement.kind, Kind::Ddl | Kind::Maintenance) && statement.rest.is_none() {
-            return Ok(Planned::Ddl(Box::new(self.define(
-                catalog,
-                analysis.traits,
-                sql,
-            )?)));
+        if is_ddl && statement.rest.is_none() {
+            let ddl = self.ddl_planner().define(catalog, analysis.traits, sql)?;
+            return Ok(Planned::Ddl(Box::new(ddl)));
         }
         if statement.rest.is_none()
-            && let Some(status) = self.table_status(catalog, analysis, sql)?
+            && let Some(status) = self.ddl_planner().table_status(catalog, analysis, sql)?
         {
             return Ok(Planned::Ddl(Box::new(status)));
         }
         if statement.rest.is_none()
-            && let Some(named) = self.ask_about(catalog, analysis, sql)?
+            && let Some(named) = MetadataQuery::of(self.state, catalog, analysis, sql, 0)?
         {
             return self.plan_metadata(catalog, statement, named).await;
         }
@@ -166,19 +164,20 @@ impl Executor<'_> {
         }
         if let Some(query) = variables::as_query(statement, sql) {
             let statement = classify(&query, &self.state.lex);
-            return Ok(Planned::Rows(
-                self.plan_rows(catalog, &statement, &query).await?,
-            ));
+            let plan = self.plan_rows(catalog, &statement, &query).await?;
+            return Ok(Planned::Rows(plan));
         }
         if !is_query(&statement.kind) {
-            return refuse(&unsupported(
-                &statement.kind,
-                &first_word(sql, &self.state.lex),
-            ));
+            let word = first_word(sql, &self.state.lex);
+            return refuse(&unsupported(&statement.kind, &word));
         }
-        Ok(Planned::Rows(
-            self.plan_rows(catalog, statement, sql).await?,
-        ))
+        let plan = self.plan_rows(catalog, statement, sql).await?;
+        Ok(Planned::Rows(plan))
+    }
+
+    pub(super) fn ddl_planner(&self) -> DdlPlanner<'_> {
+        let (worker, state) = (self.worker, &*self.state);
+        DdlPlanner { worker, state }
     }
 
     async fn plan_rows(
@@ -188,14 +187,15 @@ impl Executor<'_> {
         sql: &[u8],
     ) -> Result<Plan, Failure> {
         let (writes, is_read_only) = (statement.kind != Kind::Select, statement.is_read_only());
-        self.begin_limits(sql)?;
+        self.context.begin_limits(self.worker, self.state, sql)?;
         if self.worker.topology.has_rules() && !catalog.is_inner_query {
             Box::pin(self.check_rule_spellings(catalog, sql)).await?;
         }
         self.worker.metrics.plans_made.inc();
-        self.limit_plan(catalog);
+        self.context
+            .limit_plan(self.worker, self.shared, self.state, catalog);
         if is_read_only {
-            self.leave_out(catalog);
+            self.context.leave_out(self.worker, self.state, catalog);
         }
         if statement.traits.intersects(Traits::USER_VARIABLES) {
             Box::pin(self.bind_variables(catalog, statement.traits)).await?;
@@ -233,6 +233,26 @@ impl Executor<'_> {
         Ok(plan)
     }
 
+    /// Tells the planner where the session's variables are. One that is about to get its first is bound to a connection now.
+    async fn bind_variables(
+        &mut self,
+        catalog: &mut StatementCatalog,
+        traits: Traits,
+    ) -> Result<(), Failure> {
+        if traits.contains(Traits::ASSIGNS_USER_VARIABLE) && !self.state.pins.state {
+            let mut statement = self.here("SET @vitrail = NULL");
+            if !self.state.is_bound() {
+                let shard =
+                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load());
+                statement.target = shard.map(|it| self.worker.catalog.target(it)).transpose()?;
+            }
+            self.require(&statement).await?;
+        }
+        let lease = self.state.lease.as_ref().filter(|_| self.state.pins.state);
+        catalog.variables_set = lease.map(|it| self.worker.catalog.number(&it.place.replica_set));
+        Ok(())
+    }
+
     /// A query of `information_schema` may read tables of the keyspace besides.
     async fn plan_metadata(
         &mut self,
@@ -242,7 +262,8 @@ impl Executor<'_> {
     ) -> Result<Planned, Failure> {
         if is_query(&statement.kind) {
             let writes = statement.kind != Kind::Select;
-            self.limit_plan(catalog);
+            self.context
+                .limit_plan(self.worker, self.shared, self.state, catalog);
             self.complete(catalog);
             catalog.is_inner_query = true;
             match prepare(self, catalog, &query.part.text.bytes, writes)
@@ -277,21 +298,6 @@ impl Executor<'_> {
         }
     }
 
-    /// The plan of a query for VEXPLAIN. It reads join keys, but fetches no rows.
-    pub async fn plan_only(
-        &mut self,
-        catalog: &mut StatementCatalog,
-        sql: &[u8],
-    ) -> Result<Plan, Failure> {
-        self.check_name_charset(sql)?;
-        self.complete(catalog);
-        self.context.only_reads = false;
-        catalog.is_explained = true;
-        let plan = vt_interpreter::plan(self, catalog, sql, false).await;
-        self.close_snapshot().await;
-        plan
-    }
-
     /// Adds what the planner needs besides the keyspaces that the statement names.
     pub(super) fn complete(&self, catalog: &mut StatementCatalog) {
         self.worker
@@ -306,22 +312,17 @@ impl Executor<'_> {
         catalog.locks_sources = !self.transaction.is_below_repeatable_read(self.state);
         catalog.has_safe_updates = self.state.has_setting(b"sql_safe_updates", b"ON");
         catalog.has_usual_precision = increment.is_none_or(|it| it == b"4");
+        let spacing = |name: &[u8]| self.state.number_setting(name).unwrap_or(1);
         catalog.id_spacing = IdSpacing {
-            increment: self
-                .state
-                .number_setting(b"auto_increment_increment")
-                .unwrap_or(1),
-            offset: self
-                .state
-                .number_setting(b"auto_increment_offset")
-                .unwrap_or(1),
+            increment: spacing(b"auto_increment_increment"),
+            offset: spacing(b"auto_increment_offset"),
         };
         let mode = self.state.settings.get(&b"sql_mode"[..]);
         catalog.is_strict = mode.is_none_or(|it| it.windows(7).any(|it| it == b"STRICT_"));
         catalog
             .temporary_tables
             .clone_from(&self.state.pins.temporary_tables);
-        let user = self.state.account.as_ref().map(|it| &it.user);
+        let user = self.state.known_user();
         catalog.table_user = user.filter(|it| it.has_table_grants()).cloned();
     }
 

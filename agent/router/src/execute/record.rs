@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use vt_wire::scanner::Summary;
 
-use super::Executor;
 use crate::backend::{Failure, PreparedUse, Request, Worker};
 use crate::observe::digests::{DigestId, Outcome};
 use crate::observe::metrics::ErrorClass;
@@ -12,70 +11,70 @@ use crate::observe::statement_log::Line;
 use crate::spans::{Problem, Span};
 use crate::state::State;
 
-impl Executor<'_> {
-    pub(super) fn record(
-        &self,
-        request: &mut Request,
-        result: Result<&Summary, &Failure>,
-        started: Instant,
-    ) {
-        let (elapsed, summary) = (started.elapsed(), result.ok());
-        self.worker.metrics.latency.observe(elapsed.as_secs_f64());
-        if let Some(digest) = request.digest {
-            let outcome = Outcome {
-                elapsed,
-                is_error: summary.is_none_or(|summary| summary.error.is_some()),
-                rows: summary.map_or(0, |summary| summary.rows),
-                affected_rows: summary.map_or(0, |summary| summary.affected_rows),
-            };
-            record_digest(self.worker, self.state, digest, outcome);
-        }
-        if let Some(span) = request.span.take() {
-            self.end_span(span, request, result, elapsed);
-        }
-        if summary.is_some_and(|it| it.error.is_some()) {
-            self.worker.metrics.count_error(ErrorClass::server);
-        }
+pub(super) fn record(
+    worker: &Worker,
+    state: &State,
+    request: &mut Request,
+    result: Result<&Summary, &Failure>,
+    started: Instant,
+) {
+    let (elapsed, summary) = (started.elapsed(), result.ok());
+    worker.metrics.latency.observe(elapsed.as_secs_f64());
+    if let Some(digest) = request.digest {
+        let outcome = Outcome {
+            elapsed,
+            is_error: summary.is_none_or(|summary| summary.error.is_some()),
+            rows: summary.map_or(0, |summary| summary.rows),
+            affected_rows: summary.map_or(0, |summary| summary.affected_rows),
+        };
+        record_digest(worker, state, digest, outcome);
     }
+    if let Some(span) = request.span.take() {
+        end_span(worker, state, span, request, result, elapsed);
+    }
+    if summary.is_some_and(|it| it.error.is_some()) {
+        worker.metrics.count_error(ErrorClass::server);
+    }
+}
 
-    fn end_span(
-        &self,
-        mut span: Box<Span>,
-        request: &Request,
-        result: Result<&Summary, &Failure>,
-        elapsed: Duration,
-    ) {
-        let Some(sampler) = &self.worker.sampler else {
-            return;
-        };
-        span.elapsed = elapsed;
-        if span.server.is_none() {
-            span.waited = elapsed;
-        }
-        span.problem = match result {
-            Ok(summary) => summary.error.map(Problem::Server),
-            Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => {
-                Some(Problem::Router(error.code()))
-            }
-            Err(Failure::Client(_)) => Some(Problem::ClientGone),
-        };
-        let (operation, digest) = match request.prepared {
-            Some(PreparedUse::Prepare(id)) => {
-                let statement = self.state.statements.get(&id);
-                let digest = statement.and_then(|statement| statement.digest);
-                (Some("PREPARE"), digest)
-            }
-            Some(_) => (Some("EXECUTE"), request.digest),
-            None => (None, request.digest),
-        };
-        span.operation = operation;
-        if let Some(name) = digest.and_then(|digest| self.worker.digests.name(digest)) {
-            span.text = name.text;
-        }
-        span.lex = self.state.lex;
-        span.database = self.state.database_name().to_owned();
-        sampler.tracing.outlet.put(*span);
+fn end_span(
+    worker: &Worker,
+    state: &State,
+    mut span: Box<Span>,
+    request: &Request,
+    result: Result<&Summary, &Failure>,
+    elapsed: Duration,
+) {
+    let Some(sampler) = &worker.sampler else {
+        return;
+    };
+    span.elapsed = elapsed;
+    if span.server.is_none() {
+        span.waited = elapsed;
     }
+    span.problem = match result {
+        Ok(summary) => summary.error.map(Problem::Server),
+        Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => {
+            Some(Problem::Router(error.code()))
+        }
+        Err(Failure::Client(_)) => Some(Problem::ClientGone),
+    };
+    let (operation, digest) = match request.prepared {
+        Some(PreparedUse::Prepare(id)) => {
+            let statement = state.statements.get(&id);
+            let digest = statement.and_then(|statement| statement.digest);
+            (Some("PREPARE"), digest)
+        }
+        Some(_) => (Some("EXECUTE"), request.digest),
+        None => (None, request.digest),
+    };
+    span.operation = operation;
+    if let Some(name) = digest.and_then(|digest| worker.digests.name(digest)) {
+        span.text = name.text;
+    }
+    span.lex = state.lex;
+    span.database = state.database_name().to_owned();
+    sampler.tracing.outlet.put(*span);
 }
 
 /// Also logs a slow or sampled statement, as its digest: literals do not belong in a log.

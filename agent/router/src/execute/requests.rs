@@ -1,17 +1,21 @@
 //! Turns the parts of a plan and the router's own statements into requests, and runs those whose result the router
 //! reads itself.
 
-use vt_planner::sharding::Part;
+use vt_planner::sharding::{Part, Refusal};
+use vt_sql::Traits;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use vt_wire::result_set::TextResult;
-use vt_wire::scanner::Summary;
+use vt_wire::scanner::{Answer, Summary};
 
 use super::Executor;
+use crate::backend::diagnostics::Diagnostics;
 use crate::backend::internal;
-use crate::backend::internal::server_error;
+use crate::backend::internal::without_error;
 use crate::backend::sink::Goal;
-use crate::backend::{Failure, PreparedUse, Request, Target};
+use crate::backend::streams::Streams;
+use crate::backend::{Failure, PreparedUse, Request, Target, Worker};
 use crate::error::RouterError;
+use crate::net::socket::Channel;
 use crate::observe::metrics::QueryKind;
 use crate::state::{Database, Prepared};
 
@@ -40,18 +44,6 @@ impl Executor<'_> {
         Ok(ServerStatement {
             target: Some(self.target_of(&part)?),
             sql: part.text.bytes,
-        })
-    }
-
-    /// Where the unsharded keyspaces are that a statement names. That may be another replica set than the open transaction's.
-    pub(super) fn unsharded_target(&self, named: &[String]) -> Option<Target> {
-        let snapshot = self.worker.topology.load();
-        let mut shards = named
-            .iter()
-            .filter_map(|it| snapshot.keyspace(it)?.shards.first());
-        shards.next().map(|it| Target {
-            replica_set: it.replica_set.clone().into(),
-            schema: it.schema.as_str().into(),
         })
     }
 
@@ -92,21 +84,28 @@ impl Executor<'_> {
         Ok(request)
     }
 
+    /// Runs a request and keeps its answer, which may be an error.
+    pub async fn run_kept(
+        &mut self,
+        request: &mut Request,
+        kind: QueryKind,
+    ) -> Result<(Summary, Vec<u8>), Failure> {
+        let mut answer = Vec::new();
+        let summary = self.run(request, kind, Goal::Kept(&mut answer)).await?;
+        Ok((summary, answer))
+    }
+
     /// Runs a statement and keeps its answer, which may be an error.
     pub(super) async fn ask(
         &mut self,
         statement: &ServerStatement,
     ) -> Result<(Summary, Vec<u8>), Failure> {
         let mut request = self.request_for(statement)?;
-        let mut answer = Vec::new();
         let kind = match request.is_read_only {
             true => QueryKind::read,
             false => QueryKind::write,
         };
-        let summary = self
-            .run(&mut request, kind, Goal::Kept(&mut answer))
-            .await?;
-        Ok((summary, answer))
+        self.run_kept(&mut request, kind).await
     }
 
     /// The same where a server's error is a failure.
@@ -114,11 +113,7 @@ impl Executor<'_> {
         &mut self,
         statement: &ServerStatement,
     ) -> Result<(Summary, Vec<u8>), Failure> {
-        let (summary, answer) = self.ask(statement).await?;
-        match summary.error {
-            Some(code) => Err(server_error(&answer, code).into()),
-            None => Ok((summary, answer)),
-        }
+        without_error(self.ask(statement).await?)
     }
 
     /// The rows that answer a query of the router's own.
@@ -129,11 +124,49 @@ impl Executor<'_> {
         Ok(TextResult::parse(&answer, capabilities).map_err(RouterError::from)?)
     }
 
+    /// Has a server prepare a statement, which is closed again. Returns its answer, unless that is an error.
+    pub async fn prepare_only(&mut self, text: &ServerStatement) -> Result<Vec<u8>, Failure> {
+        let mut request = self.request_in(text, true)?;
+        let id = request.execution().ok_or(Refusal::Confused)?;
+        request.wire = self.state.statements[&id].prepare_wire.to_vec();
+        (request.answer, request.prepared) = (Answer::Prepare, Some(PreparedUse::Prepare(id)));
+        (request.traits, request.is_read_only) = (Traits::NONE, true);
+        let result = self.run_kept(&mut request, QueryKind::prepare).await;
+        self.state.close_statement(id);
+        Ok(without_error(result?)?.1)
+    }
+
+    /// Runs queries at their replica sets at the same time, while `read` takes their rows.
+    pub(super) async fn read_in_parallel<T>(
+        &mut self,
+        requests: Vec<Request>,
+        read: impl AsyncFnOnce(Streams, &mut Channel) -> Result<T, Failure>,
+    ) -> Result<(T, Diagnostics), Failure> {
+        self.state.check_interrupt()?;
+        if !self.state.is_autocommit() && !self.state.is_in_transaction() {
+            self.begin_at(requests.first().and_then(|it| it.target.as_ref()))
+                .await?;
+        }
+        let read = async |streams| read(streams, self.client).await;
+        self.transaction
+            .read_in_parallel(self.worker, self.state, requests, read)
+            .await
+    }
+
     /// A statement for the session's own connection.
-    pub(super) fn here(&self, sql: impl Into<Vec<u8>>) -> ServerStatement {
+    pub fn here(&self, sql: impl Into<Vec<u8>>) -> ServerStatement {
         ServerStatement {
             target: self.state.lease_target(),
             sql: sql.into(),
         }
     }
+}
+
+/// Where the unsharded keyspaces are that a statement names. That may be another replica set than the open transaction's.
+pub(super) fn unsharded_target(worker: &Worker, named: &[String]) -> Option<Target> {
+    let snapshot = worker.topology.load();
+    let mut shards = named
+        .iter()
+        .filter_map(|it| snapshot.keyspace(it)?.shards.first());
+    shards.next().map(Target::of)
 }

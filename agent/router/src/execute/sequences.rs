@@ -12,14 +12,26 @@ use vt_planner::sharding::{Refusal, Sequence, SequenceKind};
 
 pub(super) use self::automatic::COUNTER_TABLE;
 use super::Executor;
-use crate::backend::Failure;
+use crate::backend::{Failure, Worker};
 use crate::catalog::sequences::{Block, Counter, History, lease};
 use crate::error::RouterError;
 
 /// After so long a session asks the server itself, and does not wait for the one before it.
 const TURN_TIME_MAX: Duration = Duration::from_secs(1);
 
-impl Executor<'_> {
+/// The sequences and counters, as one session uses them.
+pub(super) struct Sequences<'e, 'a> {
+    worker: &'a Worker,
+    /// Plans the statements on explicit sequences, which run with the user's account.
+    executor: &'e mut Executor<'a>,
+}
+
+impl<'e, 'a> Sequences<'e, 'a> {
+    pub(super) fn new(executor: &'e mut Executor<'a>) -> Self {
+        let worker = executor.worker;
+        Self { worker, executor }
+    }
+
     /// The first of so many numbers.
     pub(super) async fn numbers(
         &mut self,
@@ -147,11 +159,7 @@ impl Executor<'_> {
         sequence: &Sequence,
         (keyspace, table): (&str, &[u8]),
     ) -> Result<(), Failure> {
-        let own = Sequence {
-            keyspace: keyspace.to_owned(),
-            table: table.to_vec(),
-            kind: SequenceKind::Automatic,
-        };
+        let own = counter_of(keyspace, table);
         let next = self.counter_row(&own)?.next_in_shards(true).await?;
         if next > 1 {
             self.raise_above(sequence, next - 1).await?;
@@ -188,5 +196,14 @@ impl Executor<'_> {
             table.follow_rows(true).await?;
         }
         Ok(())
+    }
+}
+
+/// The counter of a table that has no explicit sequence.
+pub(super) fn counter_of(keyspace: &str, table: &[u8]) -> Sequence {
+    Sequence {
+        keyspace: keyspace.to_owned(),
+        table: table.to_vec(),
+        kind: SequenceKind::Automatic,
     }
 }

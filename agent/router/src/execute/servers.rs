@@ -11,6 +11,9 @@ use vt_sql::{LexOptions, syntax::Modes};
 use vt_wire::result_set::{TextResult, parse_row};
 use vt_wire::scanner::Summary;
 
+use super::requests::unsharded_target;
+use super::sequences::Sequences;
+use super::vexplain::{STEPS_MAX, SentStatement};
 use super::{Executor, ServerStatement};
 use crate::analysis::analyse;
 use crate::backend::own_account::OwnAccount;
@@ -21,6 +24,7 @@ use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
 use crate::rights::tables::rights_on_any_spelling;
+use crate::state::State;
 use crate::transaction::parallel::fill;
 
 const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
@@ -55,12 +59,8 @@ impl Servers for Executor<'_> {
 
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
         // A server would hide from this user the foreign keys of other tables, on which plans depend.
-        if self
-            .state
-            .account
-            .as_ref()
-            .is_some_and(|it| it.user.has_table_grants())
-        {
+        let user = self.state.known_user();
+        if user.is_some_and(|it| it.has_table_grants()) {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
             return self.query_as_router(&part).await;
         }
@@ -104,7 +104,7 @@ impl Servers for Executor<'_> {
         all: Vec<Column>,
     ) {
         // A user without rights in the keyspace sees no columns.
-        catalog.is_private |= all.is_empty() || self.hides_columns();
+        catalog.is_private |= all.is_empty() || hides_columns(self.state);
         self.worker
             .catalog
             .learn_columns(catalog, keyspace, table, all);
@@ -116,7 +116,7 @@ impl Servers for Executor<'_> {
         (keyspace, table): (&str, &[u8]),
         keys: Keys,
     ) {
-        catalog.is_private |= keys.unique.is_empty() || self.hides_columns();
+        catalog.is_private |= keys.unique.is_empty() || hides_columns(self.state);
         self.worker
             .catalog
             .learn_keys(catalog, keyspace, table, keys);
@@ -134,7 +134,7 @@ impl Servers for Executor<'_> {
     }
 
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Failure> {
-        Box::pin(self.numbers(sequence, count)).await
+        Box::pin(Sequences::new(self).numbers(sequence, count)).await
     }
 
     async fn raise_sequence(
@@ -155,7 +155,7 @@ impl Servers for Executor<'_> {
                 }));
             }
         }
-        Box::pin(self.raise_above(sequence, id)).await?;
+        Box::pin(Sequences::new(self).raise_above(sequence, id)).await?;
         catalog.raised.push((sequence.clone(), id));
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Servers for Executor<'_> {
         sequence: &Sequence,
         table: (&str, &[u8]),
     ) -> Result<(), Failure> {
-        Box::pin(self.raise_above_rows(sequence, table)).await
+        Box::pin(Sequences::new(self).raise_above_rows(sequence, table)).await
     }
 
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
@@ -346,10 +346,7 @@ impl Servers for Executor<'_> {
 
 impl Executor<'_> {
     pub fn own_account(&self) -> OwnAccount<'_> {
-        OwnAccount {
-            worker: self.worker,
-            process: &self.state.process,
-        }
+        OwnAccount::of(self.worker, self.state)
     }
 
     pub(super) fn statement_at(
@@ -360,7 +357,7 @@ impl Executor<'_> {
         let target = match part {
             Some(part) => Some(self.target_of(part)?),
             None => {
-                let named = self.unsharded_target(&analyse(&sql, &self.state.lex)?.schemas);
+                let named = unsharded_target(self.worker, &analyse(&sql, &self.state.lex)?.schemas);
                 // It may read the session's variables.
                 named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
             }
@@ -401,11 +398,41 @@ impl Executor<'_> {
         self.note_step(kind, &sent, rows, started.elapsed());
     }
 
-    /// No query can overrule this setting.
-    fn hides_columns(&self) -> bool {
-        let name = b"show_gipk_in_create_table_and_information_schema";
-        self.state.has_setting(name, b"OFF")
+    /// Does nothing outside VEXPLAIN QUERIES.
+    pub(super) fn note_step(
+        &mut self,
+        kind: &'static str,
+        part: &Part,
+        rows: u64,
+        elapsed: Duration,
+    ) {
+        let steps = self.context.steps.as_ref();
+        if steps.is_none_or(|it| it.0.len() >= STEPS_MAX) {
+            return;
+        }
+        let Ok(statement) = self.statement_of(part.clone()) else {
+            return;
+        };
+        let text = String::from_utf8_lossy(&statement.sql);
+        let schemas = self.context.names.iter().flat_map(|it| &it.all);
+        let shards = schemas
+            .filter(|it| text.contains(&format!("`{it}`.")))
+            .count();
+        let step = SentStatement {
+            kind,
+            statement,
+            shards,
+            rows,
+            elapsed,
+        };
+        self.context.steps.get_or_insert_default().0.push(step);
     }
+}
+
+/// No query can overrule this setting.
+fn hides_columns(state: &State) -> bool {
+    let name = b"show_gipk_in_create_table_and_information_schema";
+    state.has_setting(name, b"OFF")
 }
 
 /// Gives the first SELECT of a text that the planner has written an optimizer hint. A server reads only one comment of hints there.

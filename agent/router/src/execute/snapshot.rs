@@ -5,6 +5,7 @@ use vt_interpreter::prepare_again;
 use vt_planner::sharding::{Part, Plan, Route};
 use vt_wire::packet::put_packet;
 
+use super::merge::RowSender;
 use super::{Executor, Reply};
 use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
@@ -67,18 +68,18 @@ impl Executor<'_> {
         }
         self.end_implicit(true).await
     }
+}
 
+impl RowSender<'_, '_> {
     /// Runs the plan, and further ones, for as long as their answers may be too short. Returns the reply if one was sent; otherwise
     /// `plan` is one whose answer is right as it comes.
     pub(super) async fn try_first_rows(
         &mut self,
         (catalog, sql): (&mut StatementCatalog, &[u8]),
         plan: &mut Plan,
-        is_binary: bool,
-        sequence: u8,
     ) -> Result<Option<Reply>, Failure> {
         while let Some((part, expected)) = plan.uncertain()? {
-            match self.send_page(part, expected, is_binary, sequence).await? {
+            match self.send_page(part, expected).await? {
                 Attempt::Sent(mut diagnostics, sequence) => {
                     diagnostics.found_rows = Some(plan.route.found_rows(diagnostics.sent_rows));
                     return Ok(Some(Reply::EndOfRows(diagnostics, sequence)));
@@ -86,7 +87,7 @@ impl Executor<'_> {
                 Attempt::Dropped => break,
                 Attempt::Short(rows) => {
                     let answers = std::mem::take(&mut plan.answers);
-                    *plan = prepare_again(self, catalog, sql, answers, rows).await?;
+                    *plan = prepare_again(self.executor, catalog, sql, answers, rows).await?;
                     if let Route::One(part) = &plan.route {
                         plan.route = Route::Appended(vec![part.clone()]);
                     }
@@ -96,17 +97,12 @@ impl Executor<'_> {
         Ok(None)
     }
 
-    async fn send_page(
-        &mut self,
-        part: &Part,
-        expected: u64,
-        is_binary: bool,
-        mut sequence: u8,
-    ) -> Result<Attempt, Failure> {
-        let request = self.request_in(&self.statement_of(part.clone())?, is_binary)?;
+    async fn send_page(&mut self, part: &Part, expected: u64) -> Result<Attempt, Failure> {
+        let (executor, mut sequence) = (&mut *self.executor, self.sequence);
+        let request = executor.request_in(&executor.statement_of(part.clone())?, self.is_binary)?;
         let prepared = request.execution();
         let (mut wire, mut rows) = (Vec::new(), 0);
-        let read = self.read_in_parallel(vec![request], async |mut streams, client| {
+        let read = executor.read_in_parallel(vec![request], async |mut streams, client| {
             while !streams.is_over() {
                 fill(&mut streams, client).await?;
                 let stream = &mut streams.all[0];
@@ -122,7 +118,7 @@ impl Executor<'_> {
         let read = Box::pin(read).await;
         prepared
             .into_iter()
-            .for_each(|id| self.state.close_statement(id));
+            .for_each(|id| executor.state.close_statement(id));
         let ((), mut diagnostics) = read?;
         if rows < expected {
             return Ok(Attempt::Short(rows));
@@ -130,10 +126,10 @@ impl Executor<'_> {
         if wire.len() > KEPT_LENGTH_MAX {
             return Ok(Attempt::Dropped);
         }
-        let limit = self.worker.client_write_time_max;
-        let written = write_within(self.client, &self.state.process, limit, &wire).await;
+        let limit = executor.worker.client_write_time_max;
+        let written = write_within(executor.client, &executor.state.process, limit, &wire).await;
         written.map_err(Failure::Client)?;
-        self.warn_of_left_out(&mut diagnostics);
+        executor.context.warn_of_left_out(&mut diagnostics);
         diagnostics.sent_rows = rows;
         Ok(Attempt::Sent(diagnostics, sequence))
     }

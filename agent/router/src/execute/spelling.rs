@@ -12,32 +12,33 @@ use super::Executor;
 use crate::backend::Failure;
 use crate::catalog::StatementCatalog;
 use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
+use crate::state::State;
+
+/// The vschema and the definitions of tables are in UTF-8, and the planner compares bytes.
+pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
+    // In swe7, some ASCII bytes are other letters.
+    if sql.is_ascii() && state.lex.charset != ClientCharset::Other {
+        return Ok(());
+    }
+    let charset = state.charset();
+    if charset.starts_with("utf8") || charset == "binary" {
+        return Ok(());
+    }
+    let mut is_alias = false;
+    for token in Lexer::new(sql, &state.lex).filter(|it| !it.kind.is_trivia()) {
+        let text = token.span.of(sql);
+        if token.kind.is_name() && !is_alias && !decode(text, &charset).is_ascii() {
+            return Err(Refusal::Construct(format!(
+                "the non-ASCII name {:.64} in character set {charset}; connect with utf8mb4",
+                decode(text, &charset)
+            )));
+        }
+        is_alias = text.eq_ignore_ascii_case(b"as");
+    }
+    Ok(())
+}
 
 impl Executor<'_> {
-    /// The vschema and the definitions of tables are in UTF-8, and the planner compares bytes.
-    pub fn check_name_charset(&self, sql: &[u8]) -> Result<(), Refusal> {
-        // In swe7, some ASCII bytes are other letters.
-        if sql.is_ascii() && self.state.lex.charset != ClientCharset::Other {
-            return Ok(());
-        }
-        let charset = self.state.charset();
-        if charset.starts_with("utf8") || charset == "binary" {
-            return Ok(());
-        }
-        let mut is_alias = false;
-        for token in Lexer::new(sql, &self.state.lex).filter(|it| !it.kind.is_trivia()) {
-            let text = token.span.of(sql);
-            if token.kind.is_name() && !is_alias && !decode(text, &charset).is_ascii() {
-                return Err(Refusal::Construct(format!(
-                    "the non-ASCII name {:.64} in character set {charset}; connect with utf8mb4",
-                    decode(text, &charset)
-                )));
-            }
-            is_alias = text.eq_ignore_ascii_case(b"as");
-        }
-        Ok(())
-    }
-
     /// How the keyspace's servers compare the names of tables. One of them is asked if that is not known yet.
     pub(super) async fn name_case(
         &mut self,

@@ -3,13 +3,9 @@
 
 use vt_sql::{LexOptions, cursor::Cursor};
 
-use super::Executor;
-use crate::backend::Failure;
-use crate::error::RouterError;
-
 /// Errors of preparing a statement that has been parsed: about privileges (1044, 1142, 1143), about what exists (1049, 1050, 1054,
 /// 1146, 1305), and about prepared statements as such (1295, 1461). The statement itself meets them after its commit, or not at all.
-const ERRORS_AFTER_PARSING: [u16; 10] =
+pub(super) const ERRORS_AFTER_PARSING: [u16; 10] =
     [1044, 1049, 1050, 1054, 1142, 1143, 1146, 1295, 1305, 1461];
 
 /// What drivers send all the time must not cost a round trip.
@@ -24,7 +20,7 @@ const USUAL: [&str; 8] = [
     "UNLOCK TABLES",
 ];
 
-fn is_usual(sql: &[u8], options: &LexOptions) -> bool {
+pub(super) fn is_usual(sql: &[u8], options: &LexOptions) -> bool {
     USUAL.iter().any(|usual| {
         let mut tokens = Cursor::new(sql, 0, options).of_one_statement();
         let is_next = |word: &str| {
@@ -34,36 +30,6 @@ fn is_usual(sql: &[u8], options: &LexOptions) -> bool {
         };
         usual.split(' ').all(is_next) && tokens.next().is_none()
     })
-}
-
-impl Executor<'_> {
-    /// Commits the open transaction, if there is one, as a server does before it runs `sql`.
-    pub async fn commit_before(&mut self, sql: &[u8]) -> Result<(), Failure> {
-        if !self.transaction.has_open_part(self.state) {
-            return Ok(());
-        }
-        self.check_syntax(sql).await?;
-        self.commit_silently().await
-    }
-
-    /// Fails with the server's error if it cannot parse the first statement of `sql`.
-    pub async fn check_syntax(&mut self, sql: &[u8]) -> Result<(), Failure> {
-        if is_usual(sql, &self.state.lex) {
-            return Ok(());
-        }
-        let end = vt_sql::classify(sql, &self.state.lex)
-            .rest
-            .unwrap_or(sql.len());
-        let statement = self.here(&sql[..end]);
-        match Box::pin(self.prepare_only(&statement)).await {
-            Err(Failure::Answer(RouterError::OfServer { code, .. }))
-                if ERRORS_AFTER_PARSING.contains(&code) =>
-            {
-                Ok(())
-            }
-            prepared => prepared.map(drop),
-        }
-    }
 }
 
 #[cfg(test)]

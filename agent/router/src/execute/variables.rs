@@ -4,8 +4,6 @@
 use vt_planner::sharding::{Plan, Refusal};
 use vt_sql::{Kind, LexOptions, Lexer, Scope, Statement, TokenKind, Traits, splice::quoted};
 
-use super::Executor;
-use crate::backend::Failure;
 use crate::catalog::StatementCatalog;
 use crate::pool::settings::CLOCK;
 
@@ -70,27 +68,5 @@ pub fn check_assignments(
             "assigning a user variable in a write to another replica set; number rows with ROW_NUMBER(), or SET the variable first".to_owned(),
         )),
         false => Ok(()),
-    }
-}
-
-impl Executor<'_> {
-    /// Tells the planner where the session's variables are. One that is about to get its first is bound to a connection now.
-    pub(super) async fn bind_variables(
-        &mut self,
-        catalog: &mut StatementCatalog,
-        traits: Traits,
-    ) -> Result<(), Failure> {
-        if traits.contains(Traits::ASSIGNS_USER_VARIABLE) && !self.state.pins.state {
-            let mut statement = self.here("SET @vitrail = NULL");
-            if !self.state.is_bound() {
-                let shard =
-                    catalog.any_shard(self.state.database_name(), &self.worker.topology.load());
-                statement.target = shard.map(|it| self.worker.catalog.target(it)).transpose()?;
-            }
-            self.require(&statement).await?;
-        }
-        let lease = self.state.lease.as_ref().filter(|_| self.state.pins.state);
-        catalog.variables_set = lease.map(|it| self.worker.catalog.number(&it.place.replica_set));
-        Ok(())
     }
 }

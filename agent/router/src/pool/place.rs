@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use vt_proto::ids::ReplicaSetName;
-use vt_proto::routing::RoutingSnapshot;
+use vt_proto::routing::{RoutingSnapshot, ShardRoute};
 use vt_proto::topology::{Endpoint, TabletKind};
 
 use super::inner::{Bucket, Limit, Purpose};
@@ -16,6 +16,16 @@ use super::inner::{Bucket, Limit, Purpose};
 pub struct Target {
     pub replica_set: Rc<ReplicaSetName>,
     pub schema: Rc<str>,
+}
+
+impl Target {
+    #[must_use]
+    pub fn of(shard: &ShardRoute) -> Self {
+        Self {
+            replica_set: Rc::new(shard.replica_set.clone()),
+            schema: shard.schema.as_str().into(),
+        }
+    }
 }
 
 /// A server for a session's statements, and the pool's bucket for it.

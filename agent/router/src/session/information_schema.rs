@@ -230,10 +230,7 @@ impl Session {
                 },
                 (false, name) => Database::Keyspace { name, role },
             },
-            target: Target {
-                replica_set: Rc::new(it.shard.replica_set.clone()),
-                schema: it.shard.schema.as_str().into(),
-            },
+            target: Target::of(it.shard),
             sql: subject.sql,
         }))
     }

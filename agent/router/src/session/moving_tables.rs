@@ -29,14 +29,14 @@ pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), Rou
         .find(|it| it.starts_with(PARKED_PREFIX.as_bytes()))
     {
         None => Ok(()),
-        Some(name) => Err(RouterError::OfServer {
-            code: NO_SUCH_TABLE,
-            sql_state: *b"42S02",
-            message: format!(
+        Some(name) => Err(RouterError::of_server(
+            NO_SUCH_TABLE,
+            b"42S02",
+            format!(
                 "vitrail: table {:.64} is a move's unused copy, and its rows are not current; leave it out, or finish the move: see `vtctl workflow list`",
                 String::from_utf8_lossy(&name)
             ),
-        }),
+        )),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Failure;
 use crate::error::RouterError;
+use crate::execute::Describer;
 use crate::execute::ServerStatement;
 use crate::state::NamedStatement;
 
@@ -137,7 +138,13 @@ impl Session {
         let mut shaped = None;
         if let Some(mut catalog) = catalog {
             self.context.names = catalog.names();
-            shaped = Box::pin(self.executor().shape(&mut catalog, &inner, &text)).await?;
+            shaped = Box::pin(
+                Describer {
+                    executor: &mut self.executor(),
+                }
+                .shape(&mut catalog, &inner, &text),
+            )
+            .await?;
         }
         let (target, sql) = (self.state.lease_target(), text.clone());
         self.executor()

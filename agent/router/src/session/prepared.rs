@@ -188,7 +188,9 @@ impl Session {
         }
         let has_limits = self.has_limits(request.traits) && checked.is_ok();
         if has_limits && is_query(&classify(sql, &self.state.lex).kind) {
-            checked = self.executor().begin_limits(sql);
+            checked = self
+                .context
+                .begin_limits(&self.worker, &mut self.state, sql);
         }
         if let Err(error) = checked {
             return self.reply_error(&error, sequence).await;

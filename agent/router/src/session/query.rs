@@ -19,6 +19,7 @@ use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, end_of, is_query};
 use crate::backend::{Failure, Request, Savepoint};
 use crate::error::RouterError;
+use crate::execute::ConsistentSnapshot;
 use crate::net::socket::give_back;
 use crate::observe::digests::DigestId;
 use crate::observe::metrics::QueryKind;
@@ -115,7 +116,13 @@ impl Session {
             .catalog_for(analysis)
             .filter(|_| analysis.ends_transaction.is_none())
         {
-            Some(catalog) => self.executor().reopen_snapshot(&catalog).await,
+            Some(catalog) => {
+                ConsistentSnapshot {
+                    executor: &mut self.executor(),
+                }
+                .reopen_snapshot(&catalog)
+                .await
+            }
             None => Ok(()),
         }
     }
@@ -204,7 +211,8 @@ impl Session {
         let payload = incoming.payload();
         let sql = &payload[payload.len() - length..];
         if self.has_limits(analysis.traits) && is_query(&analysis.first.kind) {
-            self.executor().begin_limits(sql)?;
+            self.context
+                .begin_limits(&self.worker, &mut self.state, sql)?;
         }
         let Some(text) = self.restate(sql, analysis)? else {
             return Ok(length);

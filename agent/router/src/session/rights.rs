@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use vt_planner::sharding::Refusal;
 use vt_proto::atomic_commit::SCHEMA;
 use vt_sql::{Kind, classify, ddl::decode};
 use vt_wire::result_set::{Column, TextResult};
@@ -135,11 +134,10 @@ impl Session {
             matches!(&self.state.database, Some(Database::Shard { range, .. }) if !range.is_full());
         let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
         match is_there && inserts && self.state.variables.targeted_writes != Some(1) {
-            true => Err(RouterError::OverShards(Refusal::Construct(
+            true => Err(RouterError::construct(
                 "INSERT into one shard by its name, where the keyspace might not find the row; \
-                 select the keyspace without the shard, or SET vitrail_targeted_writes = 1"
-                    .to_owned(),
-            ))),
+                 select the keyspace without the shard, or SET vitrail_targeted_writes = 1",
+            )),
             false => Ok(()),
         }
     }

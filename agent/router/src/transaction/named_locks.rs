@@ -2,7 +2,6 @@
 //! take their locks on the replica set of its first shard. A session whose own connection must stay on another replica
 //! set gets a second connection for them.
 
-use vt_planner::sharding::Refusal;
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
@@ -67,7 +66,7 @@ impl Transaction {
         if request.traits.intersects(own) || request.sight == Sight::Nothing {
             let what = "a named lock together with user variables, after the session has used a replica set other than that of the \
                         first shard; send SELECT GET_LOCK('name', n) without variables";
-            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+            return Err(RouterError::construct(what));
         }
         Ok(true)
     }

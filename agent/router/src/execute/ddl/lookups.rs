@@ -6,21 +6,19 @@ use vt_sql::splice::qualified;
 use vt_vschema::CompiledTable;
 
 use super::tables::inner_step;
-use super::warning;
+use super::{DdlRun, run_own_ddl, warning};
 use crate::backend::Failure;
 use crate::backend::own_account::if_table_exists;
-use crate::definitions::Inspector;
-use crate::execute::Executor;
 
-impl Executor<'_> {
+impl DdlRun<'_, '_> {
     /// Deletes the rows of the lookups that an emptied table owns, unless somebody has inserted into it meanwhile.
     pub(super) async fn clear_lookups(
         &mut self,
-        keyspace: &str,
+
         table: &[u8],
         entry: &CompiledTable,
     ) -> Result<Changes, Failure> {
-        let mut total = Changes::default();
+        let (keyspace, mut total) = (self.ddl.keyspace.as_str(), Changes::default());
         for (vindex, lookup) in entry.owned_lookups() {
             let path = qualified(
                 lookup.keyspace().unwrap_or(keyspace),
@@ -33,20 +31,22 @@ impl Executor<'_> {
                 b" LIMIT 1 FOR SHARE",
             ]
             .concat();
-            self.begin_at(None).await?;
-            self.transaction.set_implicit(true);
+            self.executor.begin_at(None).await?;
+            self.executor.transaction.set_implicit(true);
             let cleared = async {
-                if_table_exists(run_steps(self, &[inner_step(delete)], None).await)?;
+                if_table_exists(run_steps(self.executor, &[inner_step(delete)], None).await)?;
                 if if_table_exists(self.first_row(&owner).await)?
                     .flatten()
                     .is_some()
                 {
                     return Ok(false);
                 }
-                self.commit_silently().await.map(|()| true)
+                self.executor.commit_silently().await.map(|()| true)
             };
             let cleared = cleared.await;
-            self.end_implicit(!matches!(cleared, Ok(true))).await;
+            self.executor
+                .end_implicit(!matches!(cleared, Ok(true)))
+                .await;
             let reason = match cleared {
                 Ok(true) => continue,
                 Ok(false) => "the table already has new rows".to_owned(),
@@ -62,18 +62,11 @@ impl Executor<'_> {
     }
 
     /// Alters the lookup tables that a router has made, and warns of others.
-    pub(super) async fn retype_lookups(
-        &mut self,
-        keyspace: &str,
-        table: &[u8],
-    ) -> Result<Changes, Failure> {
+    pub(super) async fn retype_lookups(&mut self, table: &[u8]) -> Result<Changes, Failure> {
         let mut total = Changes::default();
-        for (sql, is_own) in Inspector::new(self.own_account(), keyspace)?
-            .lookup_changes(table)
-            .await?
-        {
+        for (sql, is_own) in self.inspector()?.lookup_changes(table).await? {
             let reason = match is_own {
-                true => match Box::pin(self.run_own_ddl(&sql)).await {
+                true => match Box::pin(run_own_ddl(self.executor, &sql)).await {
                     Ok(()) => continue,
                     Err(Failure::Answer(error)) => format!(" ({error})"),
                     Err(failure) => return Err(failure),

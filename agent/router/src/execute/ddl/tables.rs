@@ -10,13 +10,14 @@ use vt_planner::sharding::{Plan, Refusal, Route, Sequence, SequenceKind, Shard, 
 use vt_sql::splice::{qualified, quoted};
 use vt_vschema::CompiledKeyspace;
 
-use super::{Ddl, Defined, warning};
+use super::{DdlRun, Defined, warning};
 use crate::backend::Failure;
 
 use crate::catalog::Home;
 use crate::catalog::sequences::lease;
 use crate::definitions::{Inspector, Renaming, send_change};
 use crate::error::RouterError;
+use crate::execute::sequences::{Sequences, counter_of};
 use crate::execute::{DUPLICATE_ENTRY, Executor, ServerStatement};
 
 /// Errors of the planner for a query that is too large, or that it cannot run.
@@ -68,14 +69,13 @@ pub(super) fn inner_step(sql: Vec<u8>) -> Step {
     Step::new(StepKind::Statement(sql), true)
 }
 
-impl Executor<'_> {
+impl<'a> DdlRun<'_, 'a> {
     /// Returns a shard's answer, and the changes that replace it if the statement has succeeded.
     pub(super) async fn change_tables(
         &mut self,
-        ddl: &Ddl,
         tables: &TableDdl,
     ) -> Result<(Vec<u8>, Option<Changes>), Failure> {
-        let (changes, keyspace) = (&tables.changes, ddl.keyspace.as_str());
+        let (ddl, changes, keyspace) = (self.ddl, &tables.changes, self.ddl.keyspace.as_str());
         let (mut all, mut renaming) = (Vec::new(), Renaming::default());
         // The first shard tells the planner a table's columns. It gets new ones last and loses old ones first, so a failure in between
         // leaves a table that all shards can answer for.
@@ -86,9 +86,9 @@ impl Executor<'_> {
         {
             order.rotate_left(1);
         }
-        let was_there = self.has_created_table(keyspace, tables).await?;
+        let was_there = self.has_created_table(tables).await?;
         if !tables.is_temporary {
-            let inspector = Inspector::new(self.own_account(), keyspace)?;
+            let inspector = self.inspector()?;
             all = inspector.check_statement(changes, &tables.vschema).await?;
             renaming = inspector.plan_renames(changes, &tables.vschema).await?;
             inspector.skip_finished_shards(changes, &mut order).await?;
@@ -96,61 +96,62 @@ impl Executor<'_> {
         let mut total = Changes::default();
         for facts in all.iter().filter(|it| !it.filled_shards.is_empty()) {
             for key in &changes.unique_keys {
-                total.add(self.check_unique(keyspace, facts, key).await?);
+                total.add(self.check_unique(facts, key).await?);
             }
         }
-        self.change_vschema(keyspace, &renaming.before).await?;
-        let define = async |this: &mut Self| this.define_in_turn(ddl, order).await;
+        self.change_vschema(&renaming.before).await?;
+        let define = async |executor: &mut Executor<'a>| {
+            DdlRun { executor, ddl }.define_in_turn(order).await
+        };
         let Defined {
             answer,
             changes: done,
         } = match changes.verb {
             // The rows get the default of a new column, which may be NOW().
-            Verb::AlterTable => Box::pin(self.at_one_time(define)).await?,
-            _ => Box::pin(define(self)).await?,
+            Verb::AlterTable => Box::pin(self.executor.at_one_time(define)).await?,
+            _ => Box::pin(define(self.executor)).await?,
         };
-        self.worker.catalog.forget(keyspace);
+        self.executor.worker.catalog.forget(keyspace);
         let rest = if done.is_some() {
             &renaming.after
         } else {
             &renaming.undo
         };
-        self.change_vschema(keyspace, rest).await?;
+        self.change_vschema(rest).await?;
         let Some(done) = done else {
             return Ok((answer, None));
         };
         let existed = was_there == [true; 2];
         total.add(done);
         if tables.is_temporary {
-            self.follow_temporary_tables(ddl, tables).await?;
+            self.follow_temporary_tables(tables).await?;
         } else if !existed {
-            total.add(
-                self.follow_tables(keyspace, tables, &all, &renaming)
-                    .await?,
-            );
+            total.add(self.follow_tables(tables, &all, &renaming).await?);
         }
         if let Some(source) = tables.source.as_ref().filter(|_| !existed) {
-            let filled = self.fill_table(ddl, tables, source).await;
+            let filled = self.fill_table(tables, source).await;
             if filled.is_err() && was_there == [false; 2] {
-                self.drop_created_table(ddl, tables).await;
+                self.drop_created_table(tables).await;
             }
             total.add(filled?);
         }
         Ok((answer, Some(total)))
     }
 
+    pub(super) fn inspector(&self) -> Result<Inspector<'_>, RouterError> {
+        Inspector::new(self.executor.own_account(), &self.ddl.keyspace)
+    }
+
+    fn sequences(&mut self) -> Sequences<'_, 'a> {
+        Sequences::new(self.executor)
+    }
+
     /// Whether the table of CREATE TABLE exists already, in the first shard and in the last. The server's note that says so can be turned off.
-    async fn has_created_table(
-        &self,
-        keyspace: &str,
-        tables: &TableDdl,
-    ) -> Result<[bool; 2], Failure> {
+    async fn has_created_table(&self, tables: &TableDdl) -> Result<[bool; 2], Failure> {
         let (Verb::CreateTable, [name]) = (tables.changes.verb, &tables.changes.tables[..]) else {
             return Ok([false; 2]);
         };
-        let stored = Inspector::new(self.own_account(), keyspace)?
-            .has_table(name)
-            .await?;
+        let stored = self.inspector()?.has_table(name).await?;
         if !tables.is_temporary {
             return Ok(stored);
         } else if stored[0] {
@@ -158,14 +159,19 @@ impl Executor<'_> {
             let what = "a temporary table with the name of a permanent table; choose another name";
             return Err(Refusal::Construct(what.to_owned()).into());
         }
-        let mut known = self.state.pins.temporary_tables.iter();
-        Ok([known.any(|it| it.keyspace == keyspace && it.name == *name); 2])
+        let pins = &self.executor.state.pins;
+        Ok([pins.temporary_table(&self.ddl.keyspace, name).is_some(); 2])
     }
 
-    async fn change_vschema(&self, keyspace: &str, statements: &[String]) -> Result<(), Failure> {
-        let user = &self.state.user;
+    async fn change_vschema(&self, statements: &[String]) -> Result<(), Failure> {
+        let Executor {
+            worker,
+            shared,
+            state,
+            ..
+        } = &*self.executor;
         for statement in statements {
-            send_change(self.worker, self.shared, user, keyspace, statement).await?;
+            send_change(worker, shared, &state.user, &self.ddl.keyspace, statement).await?;
         }
         Ok(())
     }
@@ -173,7 +179,6 @@ impl Executor<'_> {
     /// Fails as a server would if two rows have the same value for a new unique key, before any shard is changed.
     async fn check_unique(
         &mut self,
-        keyspace: &str,
         facts: &TableFacts,
         key: &[KeyPart],
     ) -> Result<Changes, Failure> {
@@ -187,16 +192,17 @@ impl Executor<'_> {
         };
         let parts: Vec<String> = key.iter().map(part).collect();
         let (list, present) = (parts.join(", "), parts.join(" IS NOT NULL AND "));
-        let table = String::from_utf8_lossy(&qualified(keyspace, &facts.name)).into_owned();
+        let table =
+            String::from_utf8_lossy(&qualified(&self.ddl.keyspace, &facts.name)).into_owned();
         let sql = format!(
             "SELECT {list} FROM {table} WHERE {present} IS NOT NULL GROUP BY {list} HAVING COUNT(*) > 1 LIMIT 1"
         );
         let names: Vec<&str> = key.iter().map(|it| it.column.as_str()).collect();
         let found = self.first_row(sql.as_bytes()).await;
-        self.close_snapshot().await;
-        if self.state.is_in_transaction() {
+        self.executor.close_snapshot().await;
+        if self.executor.state.is_in_transaction() {
             // Without autocommit the query has begun one, whose locks the DDL would wait for.
-            self.commit_silently().await?;
+            self.executor.commit_silently().await?;
         }
         match found {
             Ok(None) => Ok(Changes::default()),
@@ -206,16 +212,16 @@ impl Executor<'_> {
                     .flatten()
                     .map(|it| String::from_utf8_lossy(it))
                     .collect();
-                Err(Failure::Answer(RouterError::OfServer {
-                    code: DUPLICATE_ENTRY,
-                    sql_state: *b"23000",
-                    message: format!(
+                Err(Failure::Answer(RouterError::of_server(
+                    DUPLICATE_ENTRY,
+                    b"23000",
+                    format!(
                         "Duplicate entry '{:.64}' for key '{}.{}'",
                         values.join("-"),
                         facts.name(),
                         names[0]
                     ),
-                }))
+                )))
             }
             Err(Failure::Answer(error)) if UNCHECKABLE.contains(&error.code()) => {
                 Ok(warning(&format!(
@@ -231,17 +237,13 @@ impl Executor<'_> {
         &mut self,
         sql: &[u8],
     ) -> Result<Option<Vec<Option<Vec<u8>>>>, Failure> {
-        let route = self.prepare_inner(sql).await?.route;
+        let route = self.executor.prepare_inner(sql).await?.route;
         if route == Route::Anywhere {
             return Err(Refusal::Confused.into());
         }
         for part in route.parts() {
-            if let Some(row) = self
-                .query(Some(part), part.text.bytes.clone())
-                .await?
-                .rows
-                .pop()
-            {
+            let sql = part.text.bytes.clone();
+            if let Some(row) = self.executor.query(Some(part), sql).await?.rows.pop() {
                 return Ok(Some(row));
             }
         }
@@ -251,34 +253,26 @@ impl Executor<'_> {
     /// After the statement has run in all shards. `all` are its tables in the vschema, as they were before.
     async fn follow_tables(
         &mut self,
-        keyspace: &str,
         tables: &TableDdl,
         all: &[TableFacts],
         renaming: &Renaming,
     ) -> Result<Changes, Failure> {
         let (changes, mut total) = (&tables.changes, Changes::default());
-        let counter = |table: &[u8]| Sequence {
-            keyspace: keyspace.to_owned(),
-            table: table.to_vec(),
-            kind: SequenceKind::Automatic,
-        };
+        let keyspace = self.ddl.keyspace.as_str();
+        let counter = |table: &[u8]| counter_of(keyspace, table);
         let emptied = changes
             .tables
             .iter()
             .filter(|_| changes.verb == Verb::RemoveRows);
         for name in emptied.chain(&renaming.emptied) {
             if let Some(entry) = tables.vschema.table(name) {
-                total.add(self.clear_lookups(keyspace, name, entry).await?);
+                total.add(self.clear_lookups(name, entry).await?);
             }
         }
         let renamed = changes.renames.iter().map(|it| &it.1);
-        for name in changes
-            .tables
-            .iter()
-            .filter(|_| changes.sets_types())
-            .chain(renamed)
-        {
-            total.add(self.retype_lookups(keyspace, name).await?);
+        let retyped = changes.tables.iter().filter(|_| changes.sets_types());
+        for name in retyped.chain(renamed) {
+            total.add(self.retype_lookups(name).await?);
         }
         for facts in all {
             let Some(entry) = tables.vschema.table(&facts.name) else {
@@ -288,51 +282,52 @@ impl Executor<'_> {
                 || facts.filled_shards.is_empty() && changes.next_id.is_some();
             match (&entry.auto_increment, changes.next_id) {
                 (Some(explicit), Some(next)) if next > 1 => {
+                    let home = explicit.sequence.keyspace.as_deref();
                     let sequence = Sequence {
-                        keyspace: explicit
-                            .sequence
-                            .keyspace
-                            .clone()
-                            .unwrap_or(keyspace.to_owned()),
+                        keyspace: home.unwrap_or(keyspace).to_owned(),
                         table: explicit.sequence.table.clone().into_bytes(),
                         kind: SequenceKind::Explicit,
                     };
-                    self.raise_above(&sequence, next - 1).await?;
+                    self.sequences().raise_above(&sequence, next - 1).await?;
                     if changes.verb == Verb::AlterTable {
                         sleep(lease(sequence.kind)).await;
                     }
                 }
                 (Some(_), _) => {}
                 _ if entry.pinned.is_some() || tables.shards.len() < 2 => {}
-                _ if is_empty => self.reset_counter(&counter(&facts.name)).await?,
-                (None, Some(_)) => self.follow_altered(&counter(&facts.name)).await?,
+                _ if is_empty => {
+                    self.sequences()
+                        .reset_counter(&counter(&facts.name))
+                        .await?
+                }
+                (None, Some(_)) => {
+                    self.sequences()
+                        .follow_altered(&counter(&facts.name))
+                        .await?
+                }
                 (None, None) => {}
             }
             if !changes.unique_keys.is_empty() {
-                let inspector = Inspector::new(self.own_account(), keyspace)?;
+                let inspector = self.inspector()?;
                 let unenforced = inspector.unenforced_keys(&facts.name, entry).await?;
                 unenforced.iter().for_each(|it| total.add(warning(it)));
             }
         }
         for (_, to) in changes.renames.iter().filter(|_| tables.shards.len() > 1) {
-            self.follow_renamed(&counter(to)).await?;
+            self.sequences().follow_renamed(&counter(to)).await?;
         }
         Ok(total)
     }
 
     /// Stores the rows of CREATE TABLE .. SELECT.
-    async fn fill_table(
-        &mut self,
-        ddl: &Ddl,
-        tables: &TableDdl,
-        source: &Source,
-    ) -> Result<Changes, Failure> {
+    async fn fill_table(&mut self, tables: &TableDdl, source: &Source) -> Result<Changes, Failure> {
+        let ddl = self.ddl;
         let name = tables.changes.tables.first().ok_or(Refusal::Confused)?;
         let described = ServerStatement {
             target: ddl.statements[0].target.clone(),
             sql: source.empty.clone(),
         };
-        let columns = self.result_of(&described).await?.columns;
+        let columns = self.executor.result_of(&described).await?.columns;
         let columns: Vec<_> = columns.iter().map(|it| quoted(&it.name)).collect();
         let list = [b"(", &columns.join(&b", "[..])[..], b")"].concat();
         let sql = [
@@ -343,37 +338,32 @@ impl Executor<'_> {
         ]
         .join(&b' ');
         let changes = self
+            .executor
             .run_write(Plan::of(Route::Steps(vec![inner_step(sql)])))
             .await?;
-        if ddl.commits && self.state.is_in_transaction() {
-            self.commit_silently().await?;
+        if ddl.commits && self.executor.state.is_in_transaction() {
+            self.executor.commit_silently().await?;
         }
         Ok(changes)
     }
 
     /// As on a server, CREATE TABLE .. SELECT leaves no table if it fails.
-    async fn drop_created_table(&mut self, ddl: &Ddl, tables: &TableDdl) {
+    async fn drop_created_table(&mut self, tables: &TableDdl) {
         for name in &tables.changes.tables {
-            self.state.stop_interrupts();
+            self.executor.state.stop_interrupts();
             let verb = if tables.is_temporary {
                 "DROP TEMPORARY TABLE "
             } else {
                 "DROP TABLE "
             };
-            for (statement, shard) in ddl.statements.iter().zip(&tables.shards) {
+            for (statement, shard) in self.ddl.statements.iter().zip(&tables.shards) {
                 let sql = [verb.as_bytes(), &qualified(&shard.schema, name)].concat();
+                let target = statement.target.clone();
                 // The client hears of the first error.
-                let _ = self
-                    .ask(&ServerStatement {
-                        target: statement.target.clone(),
-                        sql,
-                    })
-                    .await;
+                let _ = self.executor.ask(&ServerStatement { target, sql }).await;
             }
-            self.state
-                .pins
-                .temporary_tables
-                .retain(|it| !tables.is_temporary || it.name != *name);
+            let known = &mut self.executor.state.pins.temporary_tables;
+            known.retain(|it| !tables.is_temporary || it.name != *name);
         }
     }
 }

@@ -3,32 +3,28 @@
 use std::rc::Rc;
 
 use vt_planner::catalogue::{Definition, Verb};
-use vt_planner::sharding::{Column, Refusal};
+use vt_planner::sharding::Column;
 use vt_sql::{Lexer, splice::qualified};
 
-use super::Ddl;
 use super::tables::TableDdl;
+use super::{DdlPlanner, DdlRun};
 use crate::backend::Failure;
 use crate::backend::own_account::if_table_exists;
 use crate::catalog::Home;
 use crate::error::RouterError;
-use crate::execute::{Executor, ServerStatement};
+use crate::execute::ServerStatement;
 use crate::state::TemporaryTable;
 
-impl Executor<'_> {
+impl DdlPlanner<'_> {
     /// Whether the statement concerns temporary tables, which only the first shard gets.
     pub(super) fn is_of_temporary_tables(
         &self,
         home: &Home<'_>,
         definition: &Definition<'_>,
     ) -> Result<bool, RouterError> {
-        let refuse = |what: &str| Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
-        let known = &self.state.pins.temporary_tables;
-        let is_known = |name: &Vec<u8>| {
-            known
-                .iter()
-                .any(|it| it.keyspace == home.keyspace && it.name == *name)
-        };
+        let refuse = |what: &str| Err(RouterError::construct(what));
+        let pins = &self.state.pins;
+        let is_known = |name: &Vec<u8>| pins.temporary_table(home.keyspace, name).is_some();
         let changes = &definition.changes;
         let is_created = changes.verb == Verb::CreateTable;
         if !definition.is_temporary && (is_created || !changes.tables.iter().any(is_known)) {
@@ -80,21 +76,29 @@ impl Executor<'_> {
                 .any(|word| it.eq_ignore_ascii_case(word.as_bytes()))
         });
         match rest.any(|name| known.iter().any(|it| it.name == *name)) {
-true => Err(RouterError::OverShards(Refusal::Construct("creating a table from a temporary one; list its columns, and fill it with INSERT ... SELECT".to_owned()))),
-false => Ok(()),
-}
+            true => Err(RouterError::construct(
+                "creating a table from a temporary one; list its columns, and fill it with INSERT ... SELECT",
+            )),
+            false => Ok(()),
+        }
     }
+}
 
+impl DdlRun<'_, '_> {
     /// Reads the columns that the statement's tables have now, for the planner.
     pub(super) async fn follow_temporary_tables(
         &mut self,
-        ddl: &Ddl,
+
         tables: &TableDdl,
     ) -> Result<(), Failure> {
-        let (changes, first) = (&tables.changes, &ddl.statements[0]);
+        let (ddl, changes, executor) = (self.ddl, &tables.changes, &mut *self.executor);
         let is_old =
             |it: &TemporaryTable| it.keyspace == ddl.keyspace && changes.tables.contains(&it.name);
-        self.state.pins.temporary_tables.retain(|it| !is_old(it));
+        executor
+            .state
+            .pins
+            .temporary_tables
+            .retain(|it| !is_old(it));
         let renamed = changes.renames.first().map(|it| &it.1);
         let Some(name) = renamed
             .or(changes.tables.first())
@@ -103,26 +107,21 @@ false => Ok(()),
             return Ok(());
         };
         let show = ServerStatement {
-            target: first.target.clone(),
+            target: ddl.statements[0].target.clone(),
             sql: [
                 b"SHOW FULL COLUMNS FROM ",
                 &qualified(&tables.shards[0].schema, name)[..],
             ]
             .concat(),
         };
-        if let Some(result) = if_table_exists(self.result_of(&show).await)? {
-            self.state
-                .pins
-                .temporary_tables
-                .push(Rc::new(TemporaryTable {
-                    keyspace: ddl.keyspace.clone(),
-                    name: name.clone(),
-                    columns: result
-                        .rows
-                        .into_iter()
-                        .filter_map(Column::of_shown)
-                        .collect(),
-                }));
+        if let Some(result) = if_table_exists(executor.result_of(&show).await)? {
+            let columns = result.rows.into_iter().filter_map(Column::of_shown);
+            let table = TemporaryTable {
+                keyspace: ddl.keyspace.clone(),
+                name: name.clone(),
+                columns: columns.collect(),
+            };
+            executor.state.pins.temporary_tables.push(Rc::new(table));
         }
         Ok(())
     }

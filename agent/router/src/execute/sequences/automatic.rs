@@ -9,12 +9,12 @@ use vt_planner::sharding::{Catalog, NEUTRAL_SCHEMA, Part, Sequence, Shard};
 use vt_sql::{splice::qualified, value::hex};
 use vt_wire::scanner::Summary;
 
+use super::Sequences;
 use crate::backend::Failure;
 use crate::backend::own_account::{OwnAccount, if_table_exists, number};
 use crate::catalog::is_open;
 use crate::catalog::sequences::lease;
 use crate::error::RouterError;
-use crate::execute::Executor;
 
 pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
 /// What [`CounterRow::raise`] gets in place of the next id, which is at least 2 then.
@@ -27,18 +27,15 @@ pub struct CounterRow<'a> {
     shards: Vec<Shard>,
 }
 
-impl Executor<'_> {
+impl Sequences<'_, '_> {
     pub(super) fn counter_row(&self, sequence: &Sequence) -> Result<CounterRow<'_>, RouterError> {
-        let catalog = self.worker.catalog.for_statement(
-            &self.worker.topology.load(),
-            Some(&sequence.keyspace),
-            &[],
-        );
+        let (snapshot, name) = (self.worker.topology.load(), Some(&*sequence.keyspace));
+        let catalog = self.worker.catalog.for_statement(&snapshot, name, &[]);
         let keyspace = catalog
             .keyspace(None)
             .ok_or_else(|| RouterError::UnknownDatabase(sequence.keyspace.clone()))?;
         Ok(CounterRow {
-            account: self.own_account(),
+            account: self.executor.own_account(),
             sequence: sequence.clone(),
             shards: keyspace.shards.to_vec(),
         })

@@ -8,20 +8,19 @@ use vt_wire::ServerStatus;
 use vt_wire::result_set::TextResult;
 use vt_wire::scanner::Summary;
 
-use crate::backend::internal::{request, server_error};
+use super::Sequences;
+use crate::backend::Failure;
+use crate::backend::internal::{request, run_once};
 use crate::backend::own_account::if_table_exists;
-use crate::backend::sink::Sink;
-use crate::backend::{Failure, settle, single};
 use crate::catalog::is_sharded;
 use crate::error::RouterError;
-use crate::execute::Executor;
 use crate::pool::insert_id::LastInsertId;
 use crate::pool::settings::Settings;
 
 pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const OUT_OF_RANGE: u16 = 1264;
 
-impl Executor<'_> {
+impl Sequences<'_, '_> {
     /// The sequence with the keyspace in which its table is.
     pub(super) async fn resolve_sequence(
         &mut self,
@@ -50,19 +49,13 @@ impl Executor<'_> {
         }
         let unclear = || {
             let name = String::from_utf8_lossy(sequence);
-            RouterError::OverShards(Refusal::Construct(format!(
+            RouterError::construct(format!(
                 "sequence {name}, whose keyspace cannot be determined; write KEYSPACE.{name} in the vschema"
-            )))
+            ))
         };
         let mut home = None;
-        for route in self
-            .worker
-            .topology
-            .load()
-            .keyspaces
-            .iter()
-            .filter(|it| !is_sharded(it))
-        {
+        let snapshot = self.worker.topology.load();
+        for route in snapshot.keyspaces.iter().filter(|it| !is_sharded(it)) {
             match self.cache_of(route.name.as_str(), sequence).await {
                 Ok(_) if home.is_none() => home = Some(route.name.to_string()),
                 Err(Failure::Answer(error)) if error.code() == NO_SUCH_TABLE => {}
@@ -71,11 +64,8 @@ impl Executor<'_> {
             }
         }
         let home = home.ok_or_else(unclear)?;
-        self.worker
-            .catalog
-            .sequence_homes
-            .borrow_mut()
-            .insert(sequence.to_vec(), home.clone());
+        let homes = &self.worker.catalog.sequence_homes;
+        homes.borrow_mut().insert(sequence.to_vec(), home.clone());
         Ok(home)
     }
 
@@ -131,7 +121,7 @@ impl Executor<'_> {
         let table = qualified(keyspace, sequence);
         let sql = [b"SELECT cache FROM ", &table[..], b" WHERE id = 0 LIMIT 1"].concat();
         let (_, answer) = self.apart(&sql).await?;
-        let capabilities = self.state.shared_capabilities();
+        let capabilities = self.executor.state.shared_capabilities();
         let result = TextResult::parse(&answer, capabilities).map_err(RouterError::from)?;
         let value = result
             .rows
@@ -146,15 +136,15 @@ impl Executor<'_> {
     /// Carries a statement out on a connection that has nothing to do with the session's transaction.
     async fn apart(&mut self, sql: &[u8]) -> Result<(Summary, Vec<u8>), Failure> {
         // The statement's own transaction must not draw this one in.
-        let is_implicit = self.transaction.set_implicit(false);
-        let plan = Box::pin(self.plan_inner(sql)).await;
-        self.transaction.set_implicit(is_implicit);
+        let is_implicit = self.executor.transaction.set_implicit(false);
+        let plan = Box::pin(self.executor.plan_inner(sql)).await;
+        self.executor.transaction.set_implicit(is_implicit);
         let text = match plan?.route {
-            Route::Anywhere => self.statement_at(None, sql.to_vec())?,
-            Route::One(part) => self.statement_of(part)?,
+            Route::Anywhere => self.executor.statement_at(None, sql.to_vec())?,
+            Route::One(part) => self.executor.statement_of(part)?,
             _ => return Err(Refusal::Confused.into()),
         };
-        let mut state = self.state.fork();
+        let mut state = self.executor.state.fork();
         state.insert_id = LastInsertId::new(0);
         // Whatever the session does with its own transactions, this one ends with the statement.
         let mut settings = Settings::clone(&state.settings);
@@ -163,15 +153,7 @@ impl Executor<'_> {
         state.status = state.status.with(ServerStatus::AUTOCOMMIT);
         let mut request = request(&text.sql, &state)?;
         request.target = text.target;
-        let mut answer = Vec::new();
-        let mut sink = Sink::Kept(&mut answer);
-        let result = single::run(self.worker.side(), &mut state, &mut sink, &mut request).await;
-        settle::release(self.worker.side(), &mut state);
-        let summary = result?;
-        match summary.error {
-            Some(code) => Err(server_error(&answer, code).into()),
-            None => Ok((summary, answer)),
-        }
+        run_once(self.worker.side(), &mut state, &mut request).await
     }
 }
 
@@ -182,7 +164,7 @@ fn update(sequence: &Sequence, rest: &str) -> Vec<u8> {
 
 fn no_row(keyspace: &str, sequence: &[u8]) -> RouterError {
     let sequence = String::from_utf8_lossy(sequence);
-    RouterError::OverShards(Refusal::Construct(format!(
+    RouterError::construct(format!(
         "a sequence without its row; add it: INSERT INTO {keyspace}.{sequence} (id, next_id, cache) VALUES (0, 1, 100)"
-    )))
+    ))
 }

@@ -3,7 +3,6 @@
 //! it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
@@ -11,11 +10,11 @@ use vt_sql::splice::quoted;
 use vt_vschema::{Keyspace, TableName};
 use vt_wire::result_set::TextResult;
 
+use super::Sequences;
 use super::explicit::NO_SUCH_TABLE;
 use crate::backend::internal::run_at;
 use crate::backend::{Failure, Target, settle};
 use crate::error::RouterError;
-use crate::execute::Executor;
 use crate::state::State;
 
 const UNKNOWN_COLUMN: u16 = 1054;
@@ -53,10 +52,7 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
                     .entry((route.name.as_str(), &shard.replica_set))
                     .or_insert_with(|| Queries {
                         keyspace: route.name.to_string(),
-                        target: Target {
-                            replica_set: Rc::new(shard.replica_set.clone()),
-                            schema: shard.schema.as_str().into(),
-                        },
+                        target: Target::of(shard),
                         texts: Vec::new(),
                     });
                 of_set
@@ -87,7 +83,7 @@ fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
     sql
 }
 
-impl Executor<'_> {
+impl Sequences<'_, '_> {
     /// The largest number that a row has in a column that the sequence fills; zero if there is none.
     pub(super) async fn largest_in_use(
         &self,
@@ -98,7 +94,7 @@ impl Executor<'_> {
         let mut largest = 0;
         for of_set in all {
             // Keyspaces that the user may not read can share the sequence.
-            let mut state = self.own_account().session_in(&of_set.keyspace)?;
+            let mut state = self.executor.own_account().session_in(&of_set.keyspace)?;
             let found = self.largest_at(&mut state, &of_set).await;
             settle::release(self.worker, &mut state);
             largest = largest.max(found?);

@@ -78,11 +78,11 @@ impl Session {
     pub(super) async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for divergence in self.divergences(sql) {
             if self.would_diverge(&divergence, sql).await? {
-                return Err(Failure::Answer(RouterError::OfServer {
-                    code: NOT_SUPPORTED_YET,
-                    sql_state: *sql_state(NOT_SUPPORTED_YET),
-                    message: format!("vitrail: {}", divergence.refusal()),
-                }));
+                return Err(Failure::Answer(RouterError::of_server(
+                    NOT_SUPPORTED_YET,
+                    sql_state(NOT_SUPPORTED_YET),
+                    format!("vitrail: {}", divergence.refusal()),
+                )));
             }
         }
         Ok(())

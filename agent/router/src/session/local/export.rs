@@ -32,10 +32,7 @@ impl Session {
             shards.retain(|it| it.range == *range);
         }
         let first = shards.first().ok_or_else(unknown)?;
-        let target = Target {
-            replica_set: first.replica_set.clone().into(),
-            schema: first.schema.as_str().into(),
-        };
+        let target = Target::of(first);
         let (worker, process, role) = (&self.worker, &self.state.process, self.state.role());
         let mut state = OwnAccount { worker, process }.session();
         // A dump from replicas needs no primary.

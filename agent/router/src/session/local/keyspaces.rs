@@ -143,11 +143,11 @@ impl Session {
         let home = self.home(&name, Unsupported::DropDatabase)?;
         let snapshot = self.worker.topology.load();
         let Some(keyspace) = snapshot.keyspace(&name) else {
-            return Ok(Some(RouterError::OfServer {
-                code: SCHEMA_MISSING,
-                sql_state: *b"HY000",
-                message: format!("Can't drop database '{name}'; database doesn't exist"),
-            }));
+            return Ok(Some(RouterError::of_server(
+                SCHEMA_MISSING,
+                b"HY000",
+                format!("Can't drop database '{name}'; database doesn't exist"),
+            )));
         };
         if keyspace.vschema.is_some()
             || !matches!(&keyspace.shards[..], [only] if only.replica_set == home)

@@ -328,13 +328,13 @@ impl Session {
             unanswered = 0;
             let record = record(&view);
             if record.error.starts_with(UNVERIFIED) {
-                return Err(RouterError::OfServer {
-                    code: UNKNOWN_ERROR,
-                    sql_state: *vt_wire::error_code::sql_state(UNKNOWN_ERROR),
-                    message: format!(
+                return Err(RouterError::of_server(
+                    UNKNOWN_ERROR,
+                    vt_wire::error_code::sql_state(UNKNOWN_ERROR),
+                    format!(
                         "vitrail: the table was altered, but its rows may differ from the old table's; see `vtctl workflow show {id}`"
                     ),
-                });
+                ));
             }
             if record.switched {
                 // The next statement could change the table so that it cannot be compared.

@@ -14,6 +14,7 @@ use crate::analysis::analyse;
 use crate::backend::{Failure, Target};
 use crate::error::RouterError;
 use crate::execute::ServerStatement;
+use crate::execute::{Explainer, check_name_charset};
 use crate::rights;
 use crate::session::{End, Session};
 use crate::state::Database;
@@ -57,7 +58,7 @@ impl Session {
                 return Ok(true);
             }
             Ok(Some(Command::AlterVschema(change))) => {
-                let checked = self.executor().check_name_charset(sql);
+                let checked = check_name_charset(&self.state, sql);
                 let altered = match checked {
                     Ok(()) => self.alter_vschema(&change, sql).await,
                     Err(refusal) => Err(refusal.into()),
@@ -173,10 +174,7 @@ impl Session {
         let mut all = Vec::new();
         for shard in &snapshot.keyspace(&name).ok_or_else(unknown)?.shards {
             let text = ServerStatement {
-                target: Some(Target {
-                    replica_set: shard.replica_set.clone().into(),
-                    schema: shard.schema.as_str().into(),
-                }),
+                target: Some(Target::of(shard)),
                 sql: b"SELECT @@global.gtid_executed".to_vec(),
             };
             let executed = self
@@ -209,7 +207,11 @@ impl Session {
         };
         match what {
             Vexplain::Plan => {
-                let plan = self.executor().plan_only(&mut catalog, text).await?;
+                let plan = Explainer {
+                    executor: &mut self.executor(),
+                }
+                .plan_only(&mut catalog, text)
+                .await?;
                 let sets = |set: usize| {
                     let name = self.worker.catalog.set(set);
                     name.map_or_else(String::new, |it| it.to_string())
@@ -217,8 +219,13 @@ impl Session {
                 Ok(vitess::plan(text, &plan, &sets))
             }
             Vexplain::Queries if analysis.is_read_only => {
-                let steps =
-                    Box::pin(self.executor().run_for_steps(&mut catalog, &analysis, text)).await?;
+                let steps = Box::pin(
+                    Explainer {
+                        executor: &mut self.executor(),
+                    }
+                    .run_for_steps(&mut catalog, &analysis, text),
+                )
+                .await?;
                 let all = steps.into_iter().enumerate().map(|(index, step)| {
                     let target = step.statement.target.as_ref();
                     let texts = [

@@ -12,6 +12,7 @@ use crate::backend::Failure;
 use crate::catalog::is_sharded;
 use crate::definitions::{Inspector, send_change};
 use crate::error::RouterError;
+use crate::execute::run_own_ddl;
 use crate::execute::warning;
 use crate::rights;
 use crate::session::Session;
@@ -60,7 +61,7 @@ impl Session {
                     );
                     return Err(Refusal::Definition(reason).into());
                 };
-                self.executor().run_own_ddl(&create).await?;
+                run_own_ddl(&mut self.executor(), &create).await?;
             }
         }
         send_change(

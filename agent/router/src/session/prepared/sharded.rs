@@ -16,6 +16,7 @@ use vt_wire::values::Value;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::{Failure, Savepoint, Target};
 use crate::error::RouterError;
+use crate::execute::Describer;
 use crate::execute::{COM_STMT_PREPARE, ServerStatement};
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::metrics::QueryKind;
@@ -61,11 +62,12 @@ impl Session {
             return Ok(Shaped::default());
         };
         self.context.names = catalog.names();
-        let Some(text) = Box::pin(self.executor().shape(
-            &mut catalog,
-            &analysis,
-            routed.as_deref().unwrap_or(sql),
-        ))
+        let Some(text) = Box::pin(
+            Describer {
+                executor: &mut self.executor(),
+            }
+            .shape(&mut catalog, &analysis, routed.as_deref().unwrap_or(sql)),
+        )
         .await?
         else {
             return Ok(Shaped {

@@ -71,11 +71,7 @@ impl Session {
             diagnostics.warn(u16::try_from(rows.len()).unwrap_or(u16::MAX), rows);
         }
         let message = "vitrail: using storage engine InnoDB in place of MyISAM, whose rows would be missing from clones and backups";
-        let warning = RouterError::OfServer {
-            code: OTHER_ENGINE,
-            sql_state: *b"HY000",
-            message: message.to_owned(),
-        };
+        let warning = RouterError::of_server(OTHER_ENGINE, b"HY000", message);
         diagnostics.add("Warning", &warning);
         self.context.keep_diagnostics(diagnostics);
     }
