@@ -137,6 +137,18 @@ impl Analysis {
     }
 }
 
+/// Each statement with its part of the text. Its span alone would leave out the marks of a version comment around it.
+pub fn statements_with_text<'a>(
+    sql: &'a [u8],
+    options: &'a LexOptions,
+) -> impl Iterator<Item = (Statement, &'a [u8])> {
+    let mut start = 0;
+    statements(sql, options).map(move |statement| {
+        let end = statement.rest.unwrap_or(sql.len());
+        (statement, &sql[std::mem::replace(&mut start, end)..end])
+    })
+}
+
 /// Whether it is planned by its tables; what else there is, any shard answers or none.
 #[must_use]
 pub fn is_query(kind: &Kind) -> bool {

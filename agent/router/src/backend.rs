@@ -25,6 +25,7 @@ pub mod settle;
 pub mod single;
 pub mod sink;
 pub mod streams;
+pub mod user_variable;
 pub mod xa;
 
 use std::cell::RefCell;
@@ -45,6 +46,7 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::scanner::Answer;
 
 use self::hold::Hold;
+use super::analysis::Analysis;
 use super::analysis::cache::StatementCache;
 use super::catalog::{CatalogCache, Names, Origins};
 use super::error::RouterError;
@@ -218,6 +220,19 @@ impl Request {
             names: None,
             origins: None,
         }
+    }
+
+    /// Takes over what is known of its text.
+    pub fn describe(&mut self, analysis: Analysis) {
+        self.is_read_only = analysis.is_read_only;
+        self.may_write = analysis.may_write;
+        self.traits = analysis.traits;
+        self.untracked = analysis.untracked;
+        self.sight = analysis.sight;
+        self.schemas = analysis.schemas;
+        self.ends_transaction = analysis.ends_transaction;
+        self.savepoint = Savepoint::of(&analysis.first.kind);
+        self.only_ends = analysis.ends_transaction.is_some();
     }
 
     /// Whether it may change rows in the open transaction.

@@ -40,6 +40,7 @@ use self::ddl::DdlRun;
 pub use self::ddl::{run_own_ddl, warning};
 pub use self::describe::Describer;
 use self::limits::Limits;
+pub use self::limits::has_limits;
 pub use self::locks::ConsistentSnapshot;
 use self::merge::RowSender;
 pub use self::plan::Planned;

@@ -9,6 +9,7 @@
 //! them once more.
 
 mod account;
+mod admission;
 mod analysis;
 pub mod archive;
 mod backend;
@@ -18,9 +19,11 @@ pub mod elsewhere;
 pub mod error;
 mod execute;
 mod listener;
+mod local;
 pub mod net;
 pub mod observe;
 mod pool;
+mod rewrite;
 mod rights;
 mod session;
 pub mod spans;

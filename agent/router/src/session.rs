@@ -1,31 +1,21 @@
 //! One client connection: the handshake, then the command loop.
 //!
-//! A session holds the client's state, dispatches its commands and writes the router's own responses. `execute` plans
-//! and runs statements, `transaction` handles transactions, and `stream` serves the binary log.
+//! A session holds the client's state, dispatches its commands and writes the router's own responses. `admission` checks
+//! statements, `rewrite` adapts their SQL, `local` answers those that need no plan, and `execute` runs the others.
 
-mod altered;
 mod audit;
+mod client;
+mod detour;
 mod handshake;
 mod incoming;
-mod information_schema;
-mod literal;
-mod local;
 mod memory;
-mod moves;
-mod moving_tables;
-mod named_statements;
 mod prepared;
 mod query;
-mod recording;
 mod replies;
-mod rewrite;
-mod rights;
 mod sharded;
 mod spans;
-mod status;
 mod stream;
-mod text_prepare;
-mod workflows;
+mod switches;
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,32 +25,40 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use vt_sql::Traits;
+use vt_wire::Capabilities;
 use vt_wire::command::Command;
-use vt_wire::error_code::ErrorCode;
+use vt_wire::handshake::ChangeUser;
 use vt_wire::packet::{self, HEADER_LENGTH};
 use vt_wire::prepared::replace_statement_id;
 use vt_wire::scanner::Answer;
 
+use self::audit::AuditTrail;
+use self::client::Client;
+use self::handshake::{Login, in_time};
 use self::incoming::Incoming;
-use super::analysis::{Analysis, analyse_classified};
-use super::backend::route::shards;
+use self::memory::MemoryCharge;
+use self::replies::{Handled, Unanswered};
+use self::switches::{SwitchFollower, Switches, explained_by_switch};
+use super::account::renew_account;
+use super::admission::Admission;
 use super::backend::sink::Goal;
-use super::backend::{Failure, Request, Target, Worker, settle};
+use super::backend::{Failure, Request, Worker};
 use super::error::RouterError;
 use super::execute::{Context, Executor};
-use super::net::memory::Share;
+use super::local::LocalReply;
+use super::local::databases::select_database;
+use super::local::processes::Processes;
+use super::local::recording::Recording;
+use super::local::status::show_status;
 use super::net::socket::{Channel, give_back};
 use super::observe::digests::DigestId;
 use super::observe::metrics::QueryKind;
-use super::observe::processlist::{Kill, Listed};
-use super::observe::recorder::{Recorded, Recorder};
-use super::state::{Broken, Database, State, TransactionEnd, parse_database};
+use super::observe::processlist::Kill;
+use super::rewrite::Rewriter;
+use super::state::{Broken, State, TransactionEnd};
 use super::transaction::{self, Transaction};
 use super::users::Needs;
 use super::{Phase, Shared};
-
-/// After so many changes of routing, a held statement stays with its last plan.
-const REPLANS_MAX: u8 = 3;
 
 /// Why a session ended. Nobody chooses by it; it is for the log.
 #[derive(Debug, thiserror::Error)]
@@ -75,38 +73,19 @@ pub enum End {
 
 /// A client's session.
 pub struct Session {
-    pub(super) worker: Rc<Worker>,
-    pub(super) shared: Arc<Shared>,
-    pub(super) client: Channel,
-    pub(super) state: State,
+    worker: Rc<Worker>,
+    shared: Arc<Shared>,
+    client: Client,
+    state: State,
     transaction: Transaction,
     context: Context,
-    listed: Listed,
-    memory: Share,
-    /// What it holds of the memory is to be counted when this command is over.
-    recounts: bool,
+    memory: MemoryCharge,
+    switches: Switches,
+    recording: Recording,
     /// Since when a transaction is open.
     transaction_since: Option<Instant>,
-    /// How often the running command was planned again.
-    replans: u8,
-    /// The open transaction had used shards that are being moved before this command.
-    used_moving_shards: bool,
     /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
     unsent: Option<Vec<u8>>,
-    /// The keyspaces that have switched between layouts during the open transaction.
-    switched: Vec<String>,
-    altered: Vec<altered::Altered>,
-    /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
-    left_behind: Vec<moves::LeftBehind>,
-    /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
-    before_switch: Option<Box<Target>>,
-    /// The open transaction, while any session has a recorder.
-    recorded: Option<Box<Recorded>>,
-    recorder: Option<Box<Recorder>>,
-    /// None: the router has no audit log.
-    trail: Option<Box<audit::Trail>>,
-    /// The error that the running command was answered with, for the audit log.
-    answered_error: Option<ErrorCode>,
 }
 
 impl Session {
@@ -114,53 +93,52 @@ impl Session {
     pub fn new(
         worker: Rc<Worker>,
         shared: Arc<Shared>,
-        client: Channel,
+        channel: Channel,
         (peer, proxy): (SocketAddr, Option<SocketAddr>),
         id: u64,
     ) -> Self {
         // Java drivers read the number as signed, and would send KILL a negative one.
         let listed = shared.processlist.enter(id as u32 & (u32::MAX >> 1), peer);
-        let memory = shared.memory.share();
-        let trail = shared.audit.clone().map(|it| audit::Trail::new(it, proxy));
+        let trail = shared.audit.clone().map(|it| AuditTrail::new(it, proxy));
         Self {
-            worker,
-            shared,
-            client,
             state: State::new(id, Arc::clone(listed.process())),
+            client: Client {
+                channel,
+                listed,
+                write_time_max: shared.client_write_time_max,
+                trail: trail.map(Box::new),
+                answered_error: None,
+            },
             transaction: Transaction::default(),
             context: Context::default(),
-            listed,
-            memory,
-            recounts: false,
+            memory: MemoryCharge::new(shared.memory.share()),
+            switches: Switches::default(),
+            recording: Recording::default(),
             transaction_since: None,
-            replans: 0,
-            used_moving_shards: false,
             unsent: None,
-            switched: Vec::new(),
-            altered: Vec::new(),
-            left_behind: Vec::new(),
-            before_switch: None,
-            recorded: None,
-            recorder: None,
-            trail: trail.map(Box::new),
-            answered_error: None,
+            worker,
+            shared,
         }
     }
 
     /// Serves the client until one of both has enough.
     pub async fn serve(mut self) -> End {
-        let end = match Box::pin(self.shake_hands()).await {
+        let end = match Box::pin(self.login().shake_hands()).await {
             Ok(()) => self.serve_commands().await,
             Err(end) => end,
         };
         if let End::Refused(error) = &end {
             self.count_error(error);
         }
-        self.transaction.close(&self.worker, &mut self.state);
-        let own = self.state.own_statements();
-        self.worker.pool.forget_session(self.state.id, &own);
-        Box::pin(self.close()).await;
+        self.release_connections();
+        Box::pin(self.client.close()).await;
         end
+    }
+
+    /// Refuses a client before the handshake.
+    pub async fn turn_away(mut self, error: RouterError) -> End {
+        self.count_error(&error);
+        self.login().turn_away(error).await
     }
 
     async fn serve_commands(&mut self) -> End {
@@ -179,30 +157,33 @@ impl Session {
 
     /// Runs a command, and again if it has to be planned anew.
     async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
-        self.replans = 0;
-        if self.shared.recorders.is_active() {
-            self.record_command(incoming);
+        self.switches.replans = 0;
+        // With a joiner, the command is one statement of a text that has been recorded whole.
+        if self.shared.recorders.is_active() && self.client.channel.joiner.is_none() {
+            self.recording.add_command(&self.state, incoming.payload());
         }
-        if self.trail.is_some() {
-            self.audit_command(incoming);
+        if let Some(trail) = &mut self.client.trail {
+            self.client.answered_error = None;
+            trail.begin_command(&self.state, incoming.payload());
         }
         let result = loop {
-            let result = pin!(self.dispatch(incoming)).await;
-            match (result, self.unsent.take()) {
-                (Ok(()), Some(unsent)) => incoming.restore(unsent),
-                (result, _) => break result,
+            let mut handled = pin!(self.dispatch(incoming)).await;
+            if handled.is_err() {
+                handled = Box::pin(self.answer(handled, incoming.reply_sequence)).await;
             }
-            self.replans += 1;
+            match (handled, self.unsent.take()) {
+                (Err(Unanswered::Ended(end)), _) => break Err(end),
+                (_, Some(unsent)) => incoming.restore(unsent),
+                (_, None) => break Ok(()),
+            }
+            self.switches.replans += 1;
         };
         if self.state.process.take_reported_deadlock() {
-            Box::pin(
-                self.transaction
-                    .roll_back_victim(&self.worker, &mut self.state),
-            )
-            .await;
+            let (worker, state) = (&self.worker, &mut self.state);
+            Box::pin(self.transaction.roll_back_victim(worker, state)).await;
         }
-        if self.trail.is_some() {
-            self.audit_end(&result);
+        if let Some(trail) = &mut self.client.trail {
+            trail.end_command(&self.state, &result, self.client.answered_error);
         }
         self.end_command();
         result
@@ -216,48 +197,45 @@ impl Session {
                 self.end_transaction();
                 continue;
             }
-            match packet::whole(self.client.input(), self.shared.packet_length_max) {
+            match packet::whole(self.client.channel.input(), self.shared.packet_length_max) {
                 Ok(Some(whole)) => {
+                    let sequence = whole.last_sequence.wrapping_add(1);
                     if whole.first_sequence != 0 {
-                        return Err(self
-                            .refuse(
-                                RouterError::PacketsOutOfOrder,
-                                whole.last_sequence.wrapping_add(1),
-                            )
-                            .await);
+                        let error = RouterError::PacketsOutOfOrder;
+                        return Err(self.client.refuse(error, sequence).await);
                     }
-                    let wire = self.client.take(whole.wire_length);
-                    self.client.begin_answer();
-                    if self.listed.process().order() == Some(Kill::Connection) {
-                        let sequence = whole.last_sequence.wrapping_add(1);
-                        return Err(Box::pin(self.refuse(RouterError::Killed, sequence)).await);
+                    let wire = self.client.channel.take(whole.wire_length);
+                    self.client.channel.begin_answer();
+                    if self.state.process.order() == Some(Kill::Connection) {
+                        return Err(self.client.refuse(RouterError::Killed, sequence).await);
                     }
-                    return Ok(Incoming::new(wire, whole.last_sequence.wrapping_add(1)));
+                    return Ok(Incoming::new(wire, sequence));
                 }
                 Ok(None) => {}
-                Err(error) => return Err(Box::pin(self.refuse_command(error)).await),
+                Err(error) => return Err(Box::pin(self.client.refuse_command(error)).await),
             }
             let phase = *self.shared.phase.borrow();
             let may_end = phase == Phase::Stopped
                 || (phase == Phase::Draining && !self.state.is_in_transaction());
-            if may_end && self.client.input().is_empty() {
-                return Err(self.refuse(RouterError::Draining, 0).await);
+            if may_end && self.client.channel.input().is_empty() {
+                return Err(self.client.refuse(RouterError::Draining, 0).await);
             }
-            let process = self.listed.process();
+            let process = &self.state.process;
             let is_killed = || process.order() == Some(Kill::Connection);
             tokio::select! {
                 biased;
-                read = self.client.fill() => {
-                    if let Err(error) = self.hold_command(&read) {
-                        self.client.begin_answer();
-                        return Err(self.refuse(error, 1).await);
+                read = self.client.channel.fill() => {
+                    let length = self.client.channel.input().len();
+                    if let Err(error) = self.memory.hold_command(&self.state, length, &read) {
+                        self.client.channel.begin_answer();
+                        return Err(self.client.refuse(error, 1).await);
                     }
                     if read? == 0 {
                         return Err(End::Quit);
                     }
                 }
                 () = process.until(|| is_killed() || *self.shared.phase.borrow() != phase) => if is_killed() {
-                    return Err(self.refuse(RouterError::Killed, 0).await);
+                    return Err(self.client.refuse(RouterError::Killed, 0).await);
                 },
                 () = until(deadline), if deadline.is_some() => {}
             }
@@ -268,7 +246,7 @@ impl Session {
     fn end_command(&mut self) {
         self.state.timer = None;
         self.state.may_replan = false;
-        self.before_switch = None;
+        self.switches.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
         self.transaction_since = match self.state.is_in_transaction() {
@@ -276,11 +254,9 @@ impl Session {
             false => None,
         };
         let kept_for = self.state.kept_for();
-        self.listed.process().end(kept_for, self.transaction_since);
-        self.hold_kept();
-        if self.recorded.is_some() {
-            self.end_recorded();
-        }
+        self.state.process.end(kept_for, self.transaction_since);
+        self.memory.hold_kept(&self.state);
+        self.recording.end_command(&self.shared, &self.state);
     }
 
     fn transaction_deadline(&self) -> Option<Instant> {
@@ -292,7 +268,7 @@ impl Session {
         let limit = self.shared.transaction_time_max.unwrap_or_default();
         tracing::info!(
             user = %self.state.user,
-            connection = self.connection_id(),
+            connection = self.state.process.id,
             limit_ms = limit.as_millis(),
             "rolling back a transaction that was open for too long"
         );
@@ -309,67 +285,84 @@ impl Session {
         };
         self.transaction
             .abort(&self.worker, &mut self.state, broken);
-        self.listed.process().hold(self.state.kept_for(), None);
+        self.state.process.hold(self.state.kept_for(), None);
     }
 
-    /// Adapts the session to new routing and to moves. False: the command has been refused.
-    async fn follow_news(&mut self, command: &Command<'_>, sequence: u8) -> Result<bool, End> {
-        if !self.follow_routing(command, sequence).await? {
-            return Ok(false);
+    /// Adapts the session to new routing, and to changes of its user.
+    async fn follow_news(&mut self, command: &Command<'_>, sequence: u8) -> Handled {
+        let (worker, channel) = (&self.worker, &self.client.channel);
+        let mut follower = SwitchFollower {
+            worker,
+            state: &mut self.state,
+            transaction: &mut self.transaction,
+            known: &mut self.switches,
+            command,
+        };
+        let waited = follower.wait().await;
+        let before = follower.routing();
+        if let Err(error) = renew_account(worker, &self.shared, channel, follower.state) {
+            return self.end_with(error, sequence).await;
         }
-        self.leave_old_set(command);
-        Ok(true)
+        let followed = follower.follow(before, waited).await;
+        if let (Err(_), Command::StmtExecute { statement_id, .. }) = (&followed, command) {
+            self.forget_long_data(*statement_id);
+        }
+        Ok(followed?)
     }
 
-    async fn dispatch(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+    async fn end_with(&mut self, error: RouterError, sequence: u8) -> Handled {
+        Err(Unanswered::Ended(self.client.refuse(error, sequence).await))
+    }
+
+    async fn dispatch(&mut self, incoming: &mut Incoming) -> Handled {
+        let sequence = incoming.reply_sequence;
         let command = match Command::parse(incoming.payload(), self.state.capabilities) {
             Ok(command) => command,
-            Err(error) => return Err(self.refuse(error.into(), incoming.reply_sequence).await),
+            Err(error) => return self.end_with(error.into(), sequence).await,
         };
-        let sequence = incoming.reply_sequence;
-        if (self.has_routing_news() || !self.left_behind.is_empty())
-            && !Box::pin(self.follow_news(&command, sequence)).await?
-        {
-            return Ok(());
+        if self.switches.has_news(&self.worker, &self.state) {
+            Box::pin(self.follow_news(&command, sequence)).await?;
         }
-        self.listed.process().begin(command.title(), command.text());
+        self.state.process.begin(command.title(), command.text());
         match command {
-            Command::Quit => Err(End::Quit),
+            Command::Quit => Err(Unanswered::Ended(End::Quit)),
             Command::Query(sql) => {
-                let length = sql.len();
-                pin!(self.query(incoming, length)).await
+                incoming.text_start = (incoming.payload().len() - sql.len()) as u32;
+                pin!(self.query(incoming)).await
             }
             Command::InitDb(name) => {
-                let name = name.to_vec();
-                let result = self.select_database(&name);
-                self.reply_selected(result, sequence).await
+                select_database(&self.worker, &mut self.state, name)?;
+                self.reply(LocalReply::Selected, sequence).await
             }
-            Command::Ping => self.reply_ok(sequence).await,
-            Command::Statistics => Box::pin(self.reply_statistics(sequence)).await,
+            Command::Ping => self.reply(LocalReply::Done, sequence).await,
+            Command::Statistics => {
+                let text = self.worker.metrics.summary();
+                Ok(self.client.send(text.as_bytes(), sequence).await?)
+            }
             Command::ProcessKill(id) => {
-                Box::pin(self.kill(Kill::Connection, id.into(), sequence)).await
+                let (shared, state) = (&*self.shared, &self.state);
+                let killed = Processes { shared, state }.kill(Kill::Connection, id.into());
+                self.reply(Box::pin(killed).await?, sequence).await
             }
-            Command::SetOption(option) => Box::pin(self.set_option(option, sequence)).await,
+            Command::SetOption(option) => self.set_option(option, sequence).await,
             Command::ResetConnection => {
                 self.reset();
-                self.reply_ok(sequence).await
+                self.reply(LocalReply::Done, sequence).await
             }
-            Command::ChangeUser(arguments) => {
-                let arguments = arguments.to_vec();
-                Box::pin(self.change_user(&arguments, sequence)).await
-            }
+            Command::ChangeUser(arguments) => Box::pin(self.change_user(arguments, sequence)).await,
             Command::FieldList(_) => Box::pin(self.list_fields(incoming)).await,
             Command::StmtPrepare(_) => Box::pin(self.prepare(incoming)).await,
             Command::StmtExecute {
                 statement_id: id,
                 flags,
                 ..
-            } => match self.detour_of_execution(incoming.payload(), id) {
+            } => match self.rewriter().detour_of_execution(incoming.payload(), id) {
                 None => pin!(self.execute(incoming, id, flags)).await,
                 Some(detour) => Box::pin(self.execute_by_detour(detour, incoming, id, flags)).await,
             },
             Command::StmtSendLongData { statement_id, .. } => {
-                self.keep_long_data(incoming, statement_id)
+                let kept = self.keep_long_data(incoming, statement_id);
+                kept.map_err(|error| Unanswered::Ended(End::Refused(error)))
             }
             Command::StmtClose { statement_id } => {
                 self.close_statement(statement_id);
@@ -385,25 +378,42 @@ impl Session {
         }
     }
 
-    async fn list_fields(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+    async fn change_user(&mut self, arguments: &[u8], sequence: u8) -> Handled {
+        let change = match ChangeUser::parse(arguments) {
+            Ok(change) => change,
+            Err(error) => return self.end_with(error.into(), sequence).await,
+        };
+        self.reset();
+        let done = in_time(self.login().change_user(change, sequence)).await;
+        done.map_err(Unanswered::Ended)
+    }
+
+    /// COM_SET_OPTION: several statements in one text, on (0) or off (1).
+    async fn set_option(&mut self, option: u16, sequence: u8) -> Handled {
+        let capabilities = self.state.capabilities;
+        self.state.capabilities = match option {
+            0 => capabilities.with(Capabilities::MULTI_STATEMENTS),
+            1 => capabilities.without(Capabilities::MULTI_STATEMENTS),
+            _ => return Err(RouterError::CommandRefused("this option of COM_SET_OPTION").into()),
+        };
+        self.state.forget_places();
+        self.end_rows(0, sequence).await
+    }
+
+    async fn list_fields(&mut self, incoming: &mut Incoming) -> Handled {
         let sequence = incoming.reply_sequence;
-        if let Err(error) = self.check_rights(Needs::READ, &[], b"SHOW COLUMNS FROM t") {
-            return self.reply_error(&error, sequence).await;
-        }
+        self.admission()
+            .check_rights(Needs::READ, &[], b"SHOW COLUMNS FROM t")?;
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Rows);
         request.is_read_only = true;
         self.carry_out(request, sequence, QueryKind::read).await
     }
 
-    /// Carries a command out, answers its failure, and counts.
-    pub(super) async fn carry_out(
-        &mut self,
-        mut request: Request,
-        sequence: u8,
-        kind: QueryKind,
-    ) -> Result<(), End> {
+    /// Runs a request whose answer goes to the client.
+    async fn carry_out(&mut self, mut request: Request, sequence: u8, kind: QueryKind) -> Handled {
         if request.traits.contains(Traits::STATUS) {
-            return Box::pin(self.show_status(request, sequence, kind)).await;
+            let reply = Box::pin(show_status(&mut self.executor(), &mut request, kind)).await?;
+            return self.reply(reply, sequence).await;
         }
         let rolls_back = request.ends_transaction == Some(TransactionEnd::Rollback);
         if request.ends_transaction.is_some() {
@@ -416,7 +426,8 @@ impl Session {
             return Box::pin(self.run_at_all_participants(request, sequence)).await;
         }
         let result = pin!(self.executor().run(&mut request, kind, Goal::Client)).await;
-        let result = result.map_err(|failure| self.explained_by_switch(failure));
+        let result =
+            result.map_err(|failure| explained_by_switch(&self.worker, &self.state, failure));
         if let Err(Failure::Answer(RouterError::RoutingChanged(_))) = result {
             if let Some(id) = request.execution() {
                 // An earlier attempt has put a server's id there.
@@ -428,23 +439,19 @@ impl Session {
         give_back(request.wire);
         match result {
             Ok(summary) => {
-                self.answered_error = summary.error;
+                self.client.answered_error = summary.error;
                 Ok(())
             }
             // What was to be rolled back is gone: that is what the client asked for.
             Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
-                self.reply_ok(sequence).await
+                self.reply(LocalReply::Done, sequence).await
             }
-            Err(failure) => self.answer_failure(failure, sequence).await,
+            Err(failure) => Err(failure.into()),
         }
     }
 
     /// A savepoint, or the end of a transaction that spans replica sets. The client hears of it when all are done.
-    async fn run_at_all_participants(
-        &mut self,
-        mut request: Request,
-        sequence: u8,
-    ) -> Result<(), End> {
+    async fn run_at_all_participants(&mut self, mut request: Request, sequence: u8) -> Handled {
         let rolls_back = matches!(
             request.ends_transaction,
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain)
@@ -454,33 +461,53 @@ impl Session {
             None => self.executor().end_transaction(&mut request).await,
         };
         match result {
-            Ok(answer) => Ok(self.write(&answer).await?),
+            Ok(answer) => Ok(self.client.write(&answer).await?),
             Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
-                self.reply_ok(sequence).await
+                self.reply(LocalReply::Done, sequence).await
             }
-            Err(failure) => self.answer_failure(failure, sequence).await,
+            Err(failure) => Err(failure.into()),
         }
     }
 
     /// Only a query or a write of rows fails as a whole, and so can be started again.
     fn allow_replan(&mut self, is_atomic: bool) {
-        self.state.may_replan =
-            is_atomic && (self.replans < REPLANS_MAX || self.awaits_reopening());
+        self.state.may_replan = is_atomic && self.switches.has_replans_left(&self.worker);
     }
 
     fn executor(&mut self) -> Executor<'_> {
         Executor {
             worker: &self.worker,
             shared: &self.shared,
-            client: &mut self.client,
+            client: &mut self.client.channel,
             state: &mut self.state,
             transaction: &mut self.transaction,
             context: &mut self.context,
         }
     }
 
+    fn admission(&self) -> Admission<'_> {
+        Admission::new(&self.worker, &self.state)
+    }
+
+    fn rewriter(&self) -> Rewriter<'_> {
+        Rewriter {
+            worker: &self.worker,
+            state: &self.state,
+            diagnostics: self.context.diagnostics.as_deref(),
+        }
+    }
+
+    fn login(&mut self) -> Login<'_> {
+        Login {
+            worker: &self.worker,
+            shared: &self.shared,
+            client: &mut self.client,
+            state: &mut self.state,
+        }
+    }
+
     /// Under what a text of this session is counted.
-    pub(super) fn digest(&self, sql: &[u8]) -> DigestId {
+    fn digest(&self, sql: &[u8]) -> DigestId {
         let (state, worker) = (&self.state, &self.worker);
         let mut skeleton = worker.catalog.skeleton.borrow_mut();
         let write_key = |key: &mut Vec<u8>| {
@@ -491,74 +518,18 @@ impl Session {
         digests.find_by_key(&state.user, state.database_name(), &state.lex, write_key)
     }
 
-    fn analyse(&self, sql: &[u8]) -> Result<Analysis, RouterError> {
-        let (worker, options) = (&self.worker, &self.state.lex);
-        let mut skeleton = worker.catalog.skeleton.borrow_mut();
-        let first = worker.statements.classify(&mut skeleton, sql, options);
-        analyse_classified(first, sql, options)
-    }
-
-    pub(super) async fn answer_failure(
-        &mut self,
-        failure: Failure,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let failure = self.explained_by_switch(failure);
-        let is_unanswered = match &failure {
-            Failure::Answer(RouterError::RoutingChanged(_)) => true,
-            Failure::AnswerAfterPart(RouterError::RoutingChanged(_), next) => *next == sequence,
-            _ => false,
-        };
-        match failure {
-            _ if is_unanswered => {
-                self.unsent = Some(Vec::new());
-                Ok(())
-            }
-            Failure::Answer(error) => self.reply_error(&error, sequence).await,
-            Failure::AnswerAfterPart(error, sequence) => self.reply_error(&error, sequence).await,
-            Failure::Client(error) => Err(End::Client(error)),
-        }
-    }
-
-    /// Makes `name` the session's database, if it is one.
-    pub(super) fn select_database(&mut self, name: &[u8]) -> Result<(), RouterError> {
-        let unknown = || RouterError::UnknownDatabase(String::from_utf8_lossy(name).into_owned());
-        let whole = name.strip_suffix(b"@keyspace");
-        let database = parse_database(whole.unwrap_or(name)).ok_or_else(unknown)?;
-        self.check_entry(&database)?;
-        self.state.reads_keyspace_log |= whole.is_some();
-        if let Database::Keyspace { name, .. } = &database
-            && self.worker.topology.load().keyspace(name).is_none()
-        {
-            return Err(unknown());
-        }
-        if let Database::Shard {
-            keyspace, range, ..
-        } = &database
-        {
-            shards(&self.worker.topology.load(), keyspace, range)?;
-        }
-        if self.state.pins.diagnostics && !self.state.is_bound() {
-            // As on a server, nothing of the statement before can be asked for any more.
-            settle::release(&self.worker, &mut self.state);
-        }
-        self.state.pins.diagnostics = false;
-        self.state.has_moved = !self.state.statements.is_empty();
-        self.state.database = Some(database);
-        let shown = String::from_utf8_lossy(name).into_owned();
-        self.listed.process().set_database(Some(shown));
-        self.state.forget_places();
-        Ok(())
-    }
-
-    /// As after a fresh handshake.
-    pub(super) fn reset(&mut self) {
+    fn release_connections(&mut self) {
         self.transaction.close(&self.worker, &mut self.state);
         let own = self.state.own_statements();
         self.worker.pool.forget_session(self.state.id, &own);
+    }
+
+    /// As after a fresh handshake.
+    fn reset(&mut self) {
+        self.release_connections();
         self.state.reset();
         self.context.diagnostics = None;
-        self.recounts = true;
+        self.memory.recounts = true;
     }
 }
 

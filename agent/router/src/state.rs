@@ -35,7 +35,7 @@ use super::users::{Known, Seat};
 
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
-pub use prepared::Prepared;
+pub use prepared::{PREPARE_TEXT_OFFSET, Prepared};
 pub use timer::Timer;
 pub use written::{Writes, Written};
 
@@ -558,6 +558,13 @@ impl State {
     #[must_use]
     pub fn known_user(&self) -> Option<&Arc<Known>> {
         self.account.as_ref().map(|account| &account.user)
+    }
+
+    /// Whether the user may see and end what others run.
+    #[must_use]
+    pub fn is_administrator(&self) -> bool {
+        self.known_user()
+            .is_some_and(|user| user.rights_everywhere().admin)
     }
 
     /// Whether only this router's own file names its user, `now` and when the command began.

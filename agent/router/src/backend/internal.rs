@@ -8,7 +8,7 @@ use vt_wire::response::ErrPacket;
 use vt_wire::scanner::{Answer, Summary};
 
 use super::sink::Sink;
-use super::{Failure, Request, Savepoint, Target, Worker, settle, single};
+use super::{Failure, Request, Target, Worker, settle, single};
 use crate::analysis::analyse;
 use crate::backend::renamed::packets;
 use crate::error::RouterError;
@@ -31,17 +31,8 @@ pub fn plain_request(sql: &[u8], state: &State) -> Request {
 
 /// A COM_QUERY as the session's client would send it.
 pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
-    let analysis = analyse(sql, &state.lex)?;
     let mut request = plain_request(sql, state);
-    request.is_read_only = analysis.is_read_only;
-    request.may_write = analysis.may_write;
-    request.traits = analysis.traits;
-    request.untracked = analysis.untracked;
-    request.sight = analysis.sight;
-    request.schemas = analysis.schemas;
-    request.ends_transaction = analysis.ends_transaction;
-    request.savepoint = Savepoint::of(&analysis.first.kind);
-    request.only_ends = analysis.ends_transaction.is_some();
+    request.describe(analyse(sql, &state.lex)?);
     Ok(request)
 }
 

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use vt_planner::vitess::Directives;
 use vt_proto::ids::ReplicaSetName;
+use vt_sql::Traits;
 
 use super::Context;
 use crate::Shared;
@@ -107,4 +108,9 @@ impl Context {
             diagnostics.add("Warning", &RouterError::LeftOut(set.to_string()));
         }
     }
+}
+
+/// Whether a query with these traits has limits of its own.
+pub fn has_limits(state: &State, traits: Traits) -> bool {
+    traits.intersects(Traits::DIRECTIVES) || state.variables.query_timeout_ms.is_some()
 }

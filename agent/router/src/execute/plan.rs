@@ -175,6 +175,12 @@ impl Executor<'_> {
         Ok(Planned::Rows(plan))
     }
 
+    /// The keyspaces of a statement, if one of them is sharded.
+    pub fn catalog_for(&self, analysis: &Analysis) -> Option<StatementCatalog> {
+        self.worker
+            .catalog_for(self.state, &analysis.schemas, analysis.is_planned)
+    }
+
     pub(super) fn ddl_planner(&self) -> DdlPlanner<'_> {
         let (worker, state) = (self.worker, &*self.state);
         DdlPlanner { worker, state }
@@ -284,10 +290,7 @@ impl Executor<'_> {
     /// Plans a statement that the router has written as a client would.
     pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
         let analysis = analyse(sql, &self.state.lex)?;
-        let catalog = self
-            .worker
-            .catalog_for(self.state, &analysis.schemas, analysis.is_planned);
-        let Some(mut catalog) = catalog else {
+        let Some(mut catalog) = self.catalog_for(&analysis) else {
             return Ok(Plan::of(Route::Anywhere));
         };
         catalog.is_inner_query = true;

@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use vt_sql::{Kind, LexOptions, Statement, classify, redact, statements};
+use vt_sql::{Kind, LexOptions, Statement, classify, redact};
 use vt_wire::Capabilities;
 use vt_wire::command::{Command, CommandByte};
 use vt_wire::error_code::ErrorCode;
-use vt_wire::packet::join_payload;
 
-use super::{End, Incoming, Session};
+use super::End;
 use crate::analysis::prepare::{Source, source};
+use crate::analysis::statements_with_text;
 use crate::error::{CommitError, RouterError};
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::statement_log::audit::{Audit, Entry, Event, Outcome, denies_access};
-use crate::state::Database;
+use crate::state::{Database, State};
 
 /// Of a statement in a line.
 const STATEMENT_LENGTH_MAX: usize = 4 << 10;
@@ -27,9 +27,10 @@ const KEPT_LENGTH_MAX: usize = 16 << 10;
 /// Further statements of one query are logged before they run.
 const DRAFTS_BYTES_MAX: usize = 256 << 10;
 
-pub(super) struct Trail {
+pub(super) struct AuditTrail {
     audit: Arc<Audit>,
     proxy: Option<SocketAddr>,
+    pub is_encrypted: bool,
     logs_all: bool,
     /// From then on every EXECUTE gets a line, because it may run that DDL.
     has_prepared_ddl: bool,
@@ -44,11 +45,12 @@ pub(super) struct Trail {
     is_forbidden: bool,
 }
 
-impl Trail {
+impl AuditTrail {
     pub(super) fn new(audit: Arc<Audit>, proxy: Option<SocketAddr>) -> Self {
         Self {
             audit,
             proxy,
+            is_encrypted: false,
             logs_all: false,
             has_prepared_ddl: false,
             drafts: Vec::new(),
@@ -103,7 +105,7 @@ impl Trail {
 }
 
 /// A router that stops drops its sessions in the middle of their commands.
-impl Drop for Trail {
+impl Drop for AuditTrail {
     fn drop(&mut self) {
         self.write(Outcome::Unknown, None);
     }
@@ -143,96 +145,83 @@ fn shown(sql: &[u8], options: &LexOptions) -> String {
     redact(sql, options, STATEMENT_LENGTH_MAX)
 }
 
-impl Session {
-    fn entry(&self, trail: &Trail, event: Event, statement: String) -> Entry {
+impl AuditTrail {
+    fn entry(&self, state: &State, event: Event, statement: String) -> Entry {
         Entry {
             began: SystemTime::now(),
             event,
             outcome: Outcome::Unknown,
             error: None,
-            user: self.state.user.clone(),
-            client: self.state.process.peer,
-            proxy: trail.proxy,
-            is_encrypted: self.client.is_encrypted(),
-            connection: self.state.process.id,
-            database: self.state.database_name().to_owned(),
-            command: trail.command,
+            user: state.user.clone(),
+            client: state.process.peer,
+            proxy: self.proxy,
+            is_encrypted: self.is_encrypted,
+            connection: state.process.id,
+            database: state.database_name().to_owned(),
+            command: self.command,
             statement,
         }
     }
 
-    fn with_trail(&mut self, work: impl FnOnce(&Self, &mut Trail)) {
-        if let Some(mut trail) = self.trail.take() {
-            work(self, &mut trail);
-            self.trail = Some(trail);
-        }
-    }
-
     /// A client has said who it is. A connection that ends before, such as a health check, gets no line.
-    pub(super) fn audit_claim(&mut self, user: &[u8], database: &[u8]) {
-        self.with_trail(|session, trail| {
-            if trail.command.is_empty() {
-                trail.command = "Connect";
-            }
-            trail.draft(Entry {
-                user: name(user),
-                database: name(database),
-                ..session.entry(trail, Event::Login, String::new())
-            });
+    pub(super) fn claim(&mut self, state: &State, user: &[u8], database: &[u8]) {
+        if self.command.is_empty() {
+            self.command = "Connect";
+        }
+        self.draft(Entry {
+            user: name(user),
+            database: name(database),
+            ..self.entry(state, Event::Login, String::new())
         });
     }
 
     /// A client that leaves without an answer may have learned already that its password is wrong.
-    pub(super) fn audit_login(&mut self, result: &Result<(), End>) {
-        let error = self.answered_error.take();
-        self.with_trail(|session, trail| {
-            let outcome = match result {
-                Ok(()) => Outcome::Ok,
-                Err(_) => Outcome::Failed,
-            };
-            trail.write(outcome, error);
-            trail.logs_all = trail.audit.logs_all_of(&session.state.user);
-            trail.command = "";
-        });
+    pub(super) fn end_login(
+        &mut self,
+        state: &State,
+        result: &Result<(), End>,
+        error: Option<ErrorCode>,
+    ) {
+        let outcome = match result {
+            Ok(()) => Outcome::Ok,
+            Err(_) => Outcome::Failed,
+        };
+        self.write(outcome, error);
+        self.logs_all = self.audit.logs_all_of(&state.user);
+        self.command = "";
     }
 
     /// The statements of a query that runs one by one come here again, and replace the drafts of the whole.
-    pub(super) fn audit_command(&mut self, incoming: &Incoming) {
-        self.answered_error = None;
-        let Ok(command) = Command::parse(incoming.payload(), self.state.capabilities) else {
+    pub(super) fn begin_command(&mut self, state: &State, payload: &[u8]) {
+        let Ok(command) = Command::parse(payload, state.capabilities) else {
             return;
         };
-        self.with_trail(|session, trail| {
-            trail.drafts.clear();
-            trail.drafts_bytes = 0;
-            trail.command = match command {
-                Command::Other(byte) => byte.name(),
-                _ => command.title(),
-            };
-            (trail.has_several, trail.is_forbidden, trail.is_cut) = (false, false, false);
-            session.draft_command(trail, command);
-        });
+        self.drafts.clear();
+        self.drafts_bytes = 0;
+        self.command = match command {
+            Command::Other(byte) => byte.name(),
+            _ => command.title(),
+        };
+        (self.has_several, self.is_forbidden, self.is_cut) = (false, false, false);
+        self.draft_command(state, command);
     }
 
-    fn draft_command(&self, trail: &mut Trail, command: Command<'_>) {
+    fn draft_command(&mut self, state: &State, command: Command<'_>) {
         match command {
             Command::Query(sql) => {
-                trail.keep(sql);
-                let several = self
-                    .state
-                    .capabilities
-                    .contains(Capabilities::MULTI_STATEMENTS);
-                if trail.logs_all || !is_ordinary(sql, several) {
-                    self.draft_query(trail, sql);
+                self.keep(sql);
+                let several = state.capabilities.contains(Capabilities::MULTI_STATEMENTS);
+                if self.logs_all || !is_ordinary(sql, several) {
+                    self.draft_query(state, sql);
                 }
                 return;
             }
             Command::StmtExecute { statement_id, .. } | Command::StmtFetch { statement_id, .. } => {
-                return self.draft_execution(trail, statement_id);
+                return self.draft_execution(state, statement_id);
             }
-            Command::StmtPrepare(text) | Command::InitDb(text) => trail.keep(text),
+            Command::StmtPrepare(text) | Command::InitDb(text) => self.keep(text),
             Command::FieldList(arguments) => {
-                trail.keep(arguments.split(|it| *it == 0).next().unwrap_or_default());
+                self.keep(arguments.split(|it| *it == 0).next().unwrap_or_default());
             }
             Command::ProcessKill(_) | Command::ResetConnection | Command::Other(_) => {}
             // A change of user is a login. The others neither read nor change anything.
@@ -245,144 +234,138 @@ impl Session {
             | Command::StmtClose { .. }
             | Command::StmtReset { .. } => return,
         }
-        if trail.logs_all {
-            let text = self.kept_statement(trail);
-            trail.draft(self.entry(trail, Event::Statement, text));
+        if self.logs_all {
+            let text = self.kept_statement(state);
+            self.draft(self.entry(state, Event::Statement, text));
             if command == Command::Other(CommandByte::BINLOG_DUMP_GTID) {
                 // A stream may last for months.
-                trail.write(Outcome::Started, None);
+                self.write(Outcome::Started, None);
             }
         }
     }
 
-    fn draft_query(&self, trail: &mut Trail, sql: &[u8]) {
-        let (options, mut start) = (&self.state.lex, 0);
-        for statement in statements(sql, options) {
-            trail.has_several |= statement.rest.is_some();
-            // Its span leaves out the marks of a version comment around it.
-            let end = statement.rest.unwrap_or(sql.len());
-            let own = &sql[std::mem::replace(&mut start, end)..end];
+    fn draft_query(&mut self, state: &State, sql: &[u8]) {
+        let options = &state.lex;
+        for (statement, own) in statements_with_text(sql, options) {
+            self.has_several |= statement.rest.is_some();
+
             let prepared = match source(&statement, sql, options) {
                 Some(Source::Text(text)) => Some(text),
-                Some(Source::Variable(_)) if trail.has_several => {
+                Some(Source::Variable(_)) if self.has_several => {
                     // Only an administrator may do that, and the router never sees the text.
-                    trail.has_prepared_ddl = true;
+                    self.has_prepared_ddl = true;
                     None
                 }
                 _ => None,
             };
-            self.draft_statement(trail, (&statement, own), prepared.as_deref());
+            self.draft_statement(state, (&statement, own), prepared.as_deref());
         }
     }
 
     fn draft_statement(
-        &self,
-        trail: &mut Trail,
+        &mut self,
+        state: &State,
         (statement, sql): (&Statement, &[u8]),
         prepared: Option<&[u8]>,
     ) {
-        let options = &self.state.lex;
+        let options = &state.lex;
         let inner = prepared.map(|it| classify(it, options).kind);
-        if let Some(event) = trail.event_of(&statement.kind, inner.as_ref()) {
+        if let Some(event) = self.event_of(&statement.kind, inner.as_ref()) {
             let text = match prepared {
                 Some(prepared) => format!("{}: {}", shown(sql, options), shown(prepared, options)),
                 None => shown(sql, options),
             };
-            trail.draft(self.entry(trail, event, text));
+            self.draft(self.entry(state, event, text));
         }
     }
 
     /// PREPARE of a variable, whose text the router has just read.
-    pub(super) fn audit_prepared_variable(&mut self, statement: (&Statement, &[u8]), text: &[u8]) {
-        self.with_trail(|session, trail| {
-            trail.drafts.clear();
-            session.draft_statement(trail, statement, Some(text));
-        });
+    pub(super) fn prepare_variable(
+        &mut self,
+        state: &State,
+        statement: (&Statement, &[u8]),
+        text: &[u8],
+    ) {
+        self.drafts.clear();
+        self.draft_statement(state, statement, Some(text));
     }
 
-    fn draft_execution(&self, trail: &mut Trail, id: u32) {
-        let Some(prepared) = self.state.statements.get(&id) else {
+    fn draft_execution(&mut self, state: &State, id: u32) {
+        let Some(prepared) = state.statements.get(&id) else {
             return;
         };
-        let first_packet = &prepared.prepare_wire[super::prepared::PREPARE_TEXT_OFFSET..];
-        trail.keep(prepared.over_shards.as_deref().unwrap_or(first_packet));
-        if prepared.is_query && !trail.logs_all {
+        self.keep(prepared.raw_text());
+        if prepared.is_query && !self.logs_all {
             return;
         }
-        let payload = join_payload(&prepared.prepare_wire);
-        let sql = prepared.over_shards.as_deref().unwrap_or(&payload[1..]);
-        if let Some(event) = trail.event_of(&classify(sql, &prepared.lex).kind, None) {
-            let mut entry = self.entry(trail, event, shown(sql, &prepared.lex));
+        let sql = &prepared.text();
+        if let Some(event) = self.event_of(&classify(sql, &prepared.lex).kind, None) {
+            let mut entry = self.entry(state, event, shown(sql, &prepared.lex));
             if let Some(database) = prepared.database.as_ref().map(Database::name) {
                 database.clone_into(&mut entry.database);
             }
-            trail.draft(entry);
+            self.draft(entry);
         }
     }
 
-    fn kept_statement(&self, trail: &Trail) -> String {
-        let text = match trail.command {
-            "Init DB" | "Field List" => name(&trail.kept),
-            _ => shown(&trail.kept, &self.state.lex),
+    fn kept_statement(&self, state: &State) -> String {
+        let text = match self.command {
+            "Init DB" | "Field List" => name(&self.kept),
+            _ => shown(&self.kept, &state.lex),
         };
-        match trail.is_cut && !text.ends_with("...") {
+        match self.is_cut && !text.ends_with("...") {
             true => text + "...",
             false => text,
         }
     }
 
-    /// Notes the refusals of the router whose code does not tell that they are some.
-    pub(super) fn audit_error(&mut self, error: &RouterError) {
-        if let Some(trail) = &mut self.trail {
-            trail.is_forbidden = matches!(
-                error,
-                RouterError::Unsupported(_)
-                    | RouterError::CommandRefused(_)
-                    | RouterError::VariableAmongSeveral
-                    | RouterError::Commit(CommitError::ReservedFormat)
-            );
-        }
-    }
-
-    pub(super) fn audit_end(&mut self, result: &Result<(), End>) {
-        if self
-            .trail
-            .as_ref()
-            .is_some_and(|it| it.command == "Change user")
-        {
-            return self.audit_login(result);
+    pub(super) fn end_command(
+        &mut self,
+        state: &State,
+        result: &Result<(), End>,
+        answered: Option<ErrorCode>,
+    ) {
+        if self.command == "Change user" {
+            return self.end_login(state, result, answered);
         }
         let error = match result {
             Err(End::Refused(error)) => Some(error.code()),
-            _ => self.answered_error,
+            _ => answered,
         };
-        self.with_trail(|session, trail| {
-            let is_refused = trail.is_forbidden || error.is_some_and(denies_access);
-            let refusal = (is_refused && !trail.command.is_empty()).then(|| {
-                // The only draft is that of the refused statement.
-                let own = trail.drafts.pop_if(|_| !trail.has_several);
-                own.unwrap_or_else(|| {
-                    session.entry(trail, Event::Refusal, session.kept_statement(trail))
-                })
-            });
-            let outcome = match (error, result) {
-                (None, Ok(())) => Outcome::Ok,
-                (Some(_), _) if !trail.has_several => Outcome::Failed,
-                _ => Outcome::Unknown,
-            };
-            let is_open = error == Some(crate::error::OUTCOME_UNKNOWN);
-            trail.write(if is_open { Outcome::Unknown } else { outcome }, error);
-            if let Some(entry) = refusal {
-                trail.audit.put(Entry {
-                    event: Event::Refusal,
-                    outcome: Outcome::Failed,
-                    error,
-                    ..entry
-                });
-            }
-            trail.command = "";
-            give_back(std::mem::take(&mut trail.kept));
+        let is_refused = self.is_forbidden || error.is_some_and(denies_access);
+        let refusal = (is_refused && !self.command.is_empty()).then(|| {
+            // The only draft is that of the refused statement.
+            let own = self.drafts.pop_if(|_| !self.has_several);
+            own.unwrap_or_else(|| self.entry(state, Event::Refusal, self.kept_statement(state)))
         });
+        let outcome = match (error, result) {
+            (None, Ok(())) => Outcome::Ok,
+            (Some(_), _) if !self.has_several => Outcome::Failed,
+            _ => Outcome::Unknown,
+        };
+        let is_open = error == Some(crate::error::OUTCOME_UNKNOWN);
+        self.write(if is_open { Outcome::Unknown } else { outcome }, error);
+        if let Some(entry) = refusal {
+            self.audit.put(Entry {
+                event: Event::Refusal,
+                outcome: Outcome::Failed,
+                error,
+                ..entry
+            });
+        }
+        self.command = "";
+        give_back(std::mem::take(&mut self.kept));
+    }
+
+    /// Notes the refusals of the router whose code does not tell that they are some.
+    pub(super) fn note_error(&mut self, error: &RouterError) {
+        self.is_forbidden = matches!(
+            error,
+            RouterError::Unsupported(_)
+                | RouterError::CommandRefused(_)
+                | RouterError::VariableAmongSeveral
+                | RouterError::Commit(CommitError::ReservedFormat)
+        );
     }
 }
 

@@ -17,14 +17,19 @@ use vt_wire::handshake::{
     encode_auth_switch, parse_client_first,
 };
 use vt_wire::packet::{self, HEADER_LENGTH};
+use vt_wire::response::OkPacket;
 use vt_wire::{Capabilities, ServerStatus, collation};
 
-use super::{End, Session};
+use super::End;
+use super::client::Client;
+use crate::Shared;
 use crate::account::shows_certificate;
+use crate::backend::Worker;
 use crate::error::RouterError;
+use crate::local::databases::select_database;
 use crate::net::socket::{Channel, Socket};
 use crate::net::tls::Tls;
-use crate::state::Account;
+use crate::state::{Account, State};
 use crate::users::{NOBODY, double_hashes};
 
 /// Time from the first byte of a connection to the end of its handshake.
@@ -93,21 +98,30 @@ impl Plugin {
     }
 }
 
-impl Session {
+/// Logs a client in.
+pub(super) struct Login<'a> {
+    pub worker: &'a Worker,
+    pub shared: &'a Shared,
+    pub client: &'a mut Client,
+    pub state: &'a mut State,
+}
+
+pub(super) async fn in_time(login: impl Future<Output = Result<(), End>>) -> Result<(), End> {
+    let done = timeout(HANDSHAKE_TIME_MAX, login).await;
+    done.unwrap_or_else(|_| Err(End::Client(io::ErrorKind::TimedOut.into())))
+}
+
+impl Login<'_> {
     pub(super) async fn shake_hands(&mut self) -> Result<(), End> {
-        let result = match timeout(HANDSHAKE_TIME_MAX, self.shake_hands_unbounded()).await {
-            Ok(result) => result,
-            Err(_) => Err(End::Client(io::ErrorKind::TimedOut.into())),
-        };
+        let result = in_time(self.shake_hands_unbounded()).await;
         self.audit_login(&result);
         result
     }
 
     /// Refuses a client before the handshake.
-    pub async fn turn_away(mut self, error: RouterError) -> End {
-        self.count_error(&error);
+    pub(super) async fn turn_away(&mut self, error: RouterError) -> End {
         self.audit_claim(b"", b"");
-        let result = Err(self.refuse(error, 0).await);
+        let result = Err(self.client.refuse(error, 0).await);
         self.audit_login(&result);
         result.err().unwrap_or(End::Quit)
     }
@@ -120,14 +134,14 @@ impl Session {
         let nonce = new_nonce();
         let greeting = Greeting {
             server_version: self.shared.server_version.clone().into_bytes(),
-            connection_id: self.connection_id(),
+            connection_id: self.state.process.id,
             nonce,
             capabilities: offered,
             collation: collation::OF_SERVER,
             status: ServerStatus::AUTOCOMMIT,
             auth_plugin: CACHING_SHA2_PLUGIN.to_vec(),
         };
-        self.send(&greeting.encode(), 0).await?;
+        self.client.send(&greeting.encode(), 0).await?;
         let (mut response, sequence) = self.read_response(offered).await?;
         self.take_database_from_name(&mut response);
         self.audit_claim(&response.user, &response.database);
@@ -145,16 +159,13 @@ impl Session {
         let compression = Algorithm::agreed(response.capabilities, response.zstd_level);
         self.state.set_collation(response.collation);
         let sequence = self.authenticate(claim, sequence).await?;
-        if !response.database.is_empty()
-            && let Err(error) = self.select_database(&response.database)
-        {
-            return Err(self.refuse(error, sequence).await);
-        }
-        self.state.status = Self::fresh_status();
-        self.reply_ok(sequence).await?;
+        self.state.status = ServerStatus::AUTOCOMMIT;
+        self.accept(&response.database, sequence).await?;
         // The OK is the last packet that travels as it is.
         if let Some(algorithm) = compression {
-            self.client.compress(algorithm, self.shared.memory.share());
+            self.client
+                .channel
+                .compress(algorithm, self.shared.memory.share());
         }
         Ok(())
     }
@@ -164,13 +175,8 @@ impl Session {
         let Some(at) = response.user.iter().rposition(|byte| *byte == b'|') else {
             return;
         };
-        let snapshot = self.worker.topology.load();
-        if self
-            .shared
-            .directory
-            .find(&response.user, &snapshot)
-            .is_none()
-        {
+        let (snapshot, directory) = (self.worker.topology.load(), &self.shared.directory);
+        if directory.find(&response.user, &snapshot).is_none() {
             let database = response.user.split_off(at).split_off(1);
             if response.database.is_empty() {
                 response.database = database;
@@ -192,24 +198,19 @@ impl Session {
                     if self.shared.is_tls_required && !is_protected =>
                 {
                     self.audit_claim(&response.user, &response.database);
-                    return Err(self.refuse(RouterError::TlsRequired, sequence).await);
+                    return Err(self.client.refuse(RouterError::TlsRequired, sequence).await);
                 }
                 Ok(ClientFirst::Response(response)) => return Ok((*response, sequence)),
                 Ok(ClientFirst::WantsTls(_)) if is_protected || self.shared.tls.is_none() => {
-                    return Err(self
-                        .refuse(
-                            RouterError::Malformed(
-                                "TLS was requested, but is disabled or already active",
-                            ),
-                            sequence,
-                        )
-                        .await);
+                    let why = "TLS was requested, but is disabled or already active";
+                    let error = RouterError::Malformed(why);
+                    return Err(self.client.refuse(error, sequence).await);
                 }
                 Ok(ClientFirst::WantsTls(_)) => {
                     self.start_tls().await?;
                     is_protected = true;
                 }
-                Err(error) => return Err(self.refuse(error.into(), sequence).await),
+                Err(error) => return Err(self.client.refuse(error.into(), sequence).await),
             }
         }
     }
@@ -223,26 +224,27 @@ impl Session {
         let Some(acceptor) = self.shared.tls.as_ref().map(Tls::acceptor) else {
             return Err(injected());
         };
-        let stream = self.client.take_plain().ok_or_else(injected)?;
+        let stream = self.client.channel.take_plain().ok_or_else(injected)?;
         let stream = acceptor.accept(stream).await?;
-        self.client = Channel::new(Socket::Tls(Box::new(stream)));
+        self.client.channel = Channel::new(Socket::Tls(Box::new(stream)));
         Ok(())
     }
 
     async fn read_handshake_packet(&mut self) -> Result<(Vec<u8>, u8), End> {
         loop {
-            match packet::whole(self.client.input(), HANDSHAKE_PACKET_LENGTH_MAX) {
+            match packet::whole(self.client.channel.input(), HANDSHAKE_PACKET_LENGTH_MAX) {
                 Ok(Some(whole)) => {
-                    let payload = self.client.input()[HEADER_LENGTH..whole.wire_length].to_vec();
-                    self.client.consume(whole.wire_length);
+                    let payload =
+                        self.client.channel.input()[HEADER_LENGTH..whole.wire_length].to_vec();
+                    self.client.channel.consume(whole.wire_length);
                     return Ok((payload, whole.last_sequence.wrapping_add(1)));
                 }
                 Ok(None) => {}
-                Err(error) => return Err(self.refuse(error.into(), 1).await),
+                Err(error) => return Err(self.client.refuse(error.into(), 1).await),
             }
             // Never past this packet: the TLS handshake may follow at once.
-            let missing = packet::missing(self.client.input());
-            if self.client.fill_at_most(missing).await? == 0 {
+            let missing = packet::missing(self.client.channel.input());
+            if self.client.channel.fill_at_most(missing).await? == 0 {
                 return Err(End::Quit);
             }
         }
@@ -257,7 +259,7 @@ impl Session {
             .shared
             .directory
             .find(&claim.user, &snapshot)
-            .filter(|user| shows_certificate(&self.shared, &self.client, peer, user));
+            .filter(|user| shows_certificate(self.shared, &self.client.channel, peer, user));
         let hashes = known.as_deref().map_or(NOBODY, double_hashes);
         let proof = self.prove(&claim, &hashes, sequence).await?;
         let mut sequence = proof.sequence;
@@ -267,17 +269,18 @@ impl Session {
                 host: peer.ip().to_string(),
                 using_password: proof.has_password,
             };
-            return Err(self.refuse(error, sequence).await);
+            return Err(self.client.refuse(error, sequence).await);
         };
         let Some(seat) = self.shared.directory.take_seat(&user) else {
             let error = RouterError::UserConnections {
                 user: user.name.to_string(),
                 limit: user.connections_max.unwrap_or_default(),
             };
-            return Err(self.refuse(error, sequence).await);
+            return Err(self.client.refuse(error, sequence).await);
         };
         if proof.awaits_word {
-            self.send(&encode_auth_more_data(&[FAST_AUTH_OK]), sequence)
+            self.client
+                .send(&encode_auth_more_data(&[FAST_AUTH_OK]), sequence)
                 .await?;
             sequence = sequence.wrapping_add(1);
         }
@@ -298,13 +301,14 @@ impl Session {
         hashes: &DoubleHashes,
         mut sequence: u8,
     ) -> Result<Proof, End> {
-        let (plugin, answered) = course(claim, self.client.is_encrypted());
+        let (plugin, answered) = next_plugin(claim, self.client.channel.is_encrypted());
         let asked;
         let (nonce, response) = match answered {
             Some(nonce) => (nonce, &claim.auth_response),
             None => {
                 let nonce = new_nonce();
-                self.send(&encode_auth_switch(plugin.name(), &nonce), sequence)
+                self.client
+                    .send(&encode_auth_switch(plugin.name(), &nonce), sequence)
                     .await?;
                 (asked, sequence) = self.read_handshake_packet().await?;
                 (nonce, &asked)
@@ -312,7 +316,7 @@ impl Session {
         };
         let is_right = verify(hashes, plugin, &nonce, response);
         let has_password = !response.is_empty();
-        if is_right || plugin != Plugin::CachingSha2 || !self.client.is_encrypted() {
+        if is_right || plugin != Plugin::CachingSha2 || !self.client.channel.is_encrypted() {
             return Ok(Proof {
                 is_right,
                 has_password,
@@ -321,7 +325,8 @@ impl Session {
             });
         }
         // As a server does it that does not know the password's digest: the password itself, where nobody else can read it.
-        self.send(&encode_auth_more_data(&[FULL_AUTH_NEEDED]), sequence)
+        self.client
+            .send(&encode_auth_more_data(&[FULL_AUTH_NEEDED]), sequence)
             .await?;
         let (password, sequence) = self.read_handshake_packet().await?;
         Ok(Proof {
@@ -332,25 +337,13 @@ impl Session {
         })
     }
 
-    pub(super) async fn change_user(&mut self, arguments: &[u8], sequence: u8) -> Result<(), End> {
-        match timeout(
-            HANDSHAKE_TIME_MAX,
-            self.change_user_unbounded(arguments, sequence),
-        )
-        .await
-        {
-            Ok(result) => result,
-            Err(_) => Err(End::Client(io::ErrorKind::TimedOut.into())),
-        }
-    }
-
-    async fn change_user_unbounded(&mut self, arguments: &[u8], sequence: u8) -> Result<(), End> {
-        let change = match ChangeUser::parse(arguments) {
-            Ok(change) => change,
-            Err(error) => return Err(self.refuse(error.into(), sequence).await),
-        };
+    /// The session has been reset before.
+    pub(super) async fn change_user(
+        &mut self,
+        change: ChangeUser,
+        sequence: u8,
+    ) -> Result<(), End> {
         self.audit_claim(&change.user, &change.database);
-        self.reset();
         self.state.account = None;
         self.state.database = None;
         self.state.process.set_database(None);
@@ -367,17 +360,36 @@ impl Session {
             let id = u8::try_from(collation).unwrap_or(collation::OF_SERVER);
             self.state.set_collation(id);
         }
-        if !change.database.is_empty()
-            && let Err(error) = self.select_database(&change.database)
+        self.accept(&change.database, sequence).await
+    }
+
+    /// Selects the database, if the client has named one, and sends the OK.
+    async fn accept(&mut self, database: &[u8], sequence: u8) -> Result<(), End> {
+        if !database.is_empty()
+            && let Err(error) = select_database(self.worker, self.state, database)
         {
-            return Err(self.refuse(error, sequence).await);
+            return Err(self.client.refuse(error, sequence).await);
         }
-        self.reply_ok(sequence).await
+        let ok = OkPacket::default();
+        Ok(self.client.send_ok(self.state, ok, sequence).await?)
+    }
+
+    fn audit_claim(&mut self, user: &[u8], database: &[u8]) {
+        if let Some(trail) = &mut self.client.trail {
+            trail.is_encrypted = self.client.channel.is_encrypted();
+            trail.claim(self.state, user, database);
+        }
+    }
+
+    fn audit_login(&mut self, result: &Result<(), End>) {
+        if let Some(trail) = &mut self.client.trail {
+            trail.end_login(self.state, result, self.client.answered_error.take());
+        }
     }
 }
 
 /// By what the client goes on, and the challenge that it has answered; `None`: it is asked (again).
-fn course(claim: &Claim, is_encrypted: bool) -> (Plugin, Option<Nonce>) {
+fn next_plugin(claim: &Claim, is_encrypted: bool) -> (Plugin, Option<Nonce>) {
     let has_response = !claim.auth_response.is_empty();
     match claim.auth_plugin.as_slice() {
         NATIVE_PLUGIN => (Plugin::Native, claim.nonce.filter(|_| has_response)),
@@ -440,7 +452,7 @@ mod tests {
                 auth_response: response.as_bytes().to_vec(),
                 nonce,
             };
-            let course = course(&claim, is_encrypted);
+            let course = next_plugin(&claim, is_encrypted);
             let named = String::from_utf8_lossy(named);
             assert_eq!(course, expected, "{named} with '{response}'");
         }

@@ -12,6 +12,8 @@ pub(crate) struct Incoming {
     original: Option<Vec<u8>>,
     /// The sequence id of the answer's first packet.
     pub reply_sequence: u8,
+    /// Where its SQL begins in the payload: after the command's byte, and a query's attributes.
+    pub text_start: u32,
 }
 
 impl Incoming {
@@ -22,6 +24,7 @@ impl Incoming {
             wire,
             original: None,
             reply_sequence,
+            text_start: 1,
         }
     }
 
@@ -31,11 +34,13 @@ impl Incoming {
             .unwrap_or(&self.wire[HEADER_LENGTH..])
     }
 
-    /// Puts another text in the place of the payload's last `length` bytes.
-    pub(super) fn replace_text(&mut self, length: usize, text: &[u8]) {
-        let old = self.payload();
+    pub fn text(&self) -> &[u8] {
+        &self.payload()[self.text_start as usize..]
+    }
+
+    pub(super) fn replace_text(&mut self, text: &[u8]) {
         let mut payload = lend_buffer();
-        payload.extend_from_slice(&old[..old.len() - length]);
+        payload.extend_from_slice(&self.payload()[..self.text_start as usize]);
         payload.extend_from_slice(text);
         if self.original.is_none() {
             self.original = Some(std::mem::replace(&mut self.wire, lend_buffer()));

@@ -2,9 +2,8 @@
 
 use std::io;
 
-use super::Session;
 use crate::error::RouterError;
-use crate::net::memory::FREE;
+use crate::net::memory::{FREE, Share};
 use crate::state::{Prepared, State};
 
 /// Shorter commands are not counted while they come; what is kept of them is.
@@ -14,25 +13,41 @@ const NAME_LENGTH: usize = 64;
 /// A command that comes in several packets is kept as one too.
 const PACKET_LENGTH_MAX: usize = (1 << 24) - 1;
 
-impl Session {
+pub(super) struct MemoryCharge {
+    share: Share,
+    /// What it holds of the memory is to be counted when this command is over.
+    pub recounts: bool,
+}
+
+impl MemoryCharge {
+    pub(super) fn new(share: Share) -> Self {
+        let recounts = false;
+        Self { share, recounts }
+    }
+
     /// Counts what was read of a command so far; an error if the router has no room for it, or `read` says so.
-    pub(super) fn hold_command(&mut self, read: &io::Result<usize>) -> Result<(), RouterError> {
+    pub(super) fn hold_command(
+        &mut self,
+        state: &State,
+        length: usize,
+        read: &io::Result<usize>,
+    ) -> Result<(), RouterError> {
         if matches!(read, Err(error) if error.kind() == io::ErrorKind::OutOfMemory) {
             return Err(self.memory_exhausted());
         }
-        let length = self.client.input().len();
+
         if length < COUNTED_LENGTH_MIN {
             return Ok(());
         }
         let copies = 1 + usize::from(length > PACKET_LENGTH_MAX);
-        self.hold_besides(copies * length)
+        self.hold_besides(state, copies * length)
     }
 
     /// Counts so many bytes beside what prepared statements keep, for as long as the command runs; an error if the router has no
     /// room for them.
-    pub(super) fn hold_besides(&mut self, bytes: usize) -> Result<(), RouterError> {
+    pub(super) fn hold_besides(&mut self, state: &State, bytes: usize) -> Result<(), RouterError> {
         self.recounts = true;
-        match self.memory.hold(kept(&self.state) + bytes) {
+        match self.share.hold(kept(state) + bytes) {
             true => Ok(()),
             false => Err(self.memory_exhausted()),
         }
@@ -40,15 +55,20 @@ impl Session {
 
     fn memory_exhausted(&self) -> RouterError {
         RouterError::MemoryExhausted {
-            limit_mib: self.shared.memory.limit() >> 20,
+            limit_mib: self.share.limit() >> 20,
         }
     }
 
     /// Counts the types that a statement keeps since this command, which is so long. It keeps none if the router has no room for them.
-    pub(super) fn hold_types(&mut self, id: u32, length: usize) -> Result<(), RouterError> {
-        let held = self.hold_besides(length);
+    pub(super) fn hold_types(
+        &mut self,
+        state: &mut State,
+        id: u32,
+        length: usize,
+    ) -> Result<(), RouterError> {
+        let held = self.hold_besides(state, length);
         if held.is_err()
-            && let Some(statement) = self.state.statements.get_mut(&id)
+            && let Some(statement) = state.statements.get_mut(&id)
         {
             (statement.types, statement.typed) = (Vec::new(), 0);
         }
@@ -56,9 +76,9 @@ impl Session {
     }
 
     /// A command is over. What is kept of it was counted while it was under way, so there is room for it.
-    pub(super) fn hold_kept(&mut self) {
+    pub(super) fn hold_kept(&mut self, state: &State) {
         if std::mem::take(&mut self.recounts) {
-            let _ = self.memory.hold(kept(&self.state));
+            let _ = self.share.hold(kept(state));
         }
     }
 }

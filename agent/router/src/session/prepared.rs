@@ -9,34 +9,36 @@ mod sharded;
 use std::pin::pin;
 use std::rc::Rc;
 
+use vt_interpreter::Changes;
 use vt_sql::{LexOptions, Traits, Unsupported, WAS_MYISAM, classify, with_innodb};
 use vt_wire::Capabilities;
 use vt_wire::command::Command;
-use vt_wire::packet::{HEADER_LENGTH, join_payload};
+use vt_wire::packet::join_payload;
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
 use vt_wire::scanner::Answer;
 
 use self::sharded::Shaped;
 use super::memory::kept_of_text;
-use super::{End, Incoming, Session};
+use super::spans::{trace_execution, trace_preparation};
+use super::{Handled, Incoming, Session};
 use crate::analysis::is_query;
 use crate::analysis::reports::keep_reports;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::sink::Goal;
-use crate::backend::{PreparedUse, Request};
+use crate::backend::{Failure, PreparedUse, Request};
 use crate::error::RouterError;
+use crate::execute::has_limits;
+use crate::local::LocalReply;
+use crate::local::alter::OnlineAlter;
+use crate::local::engine::warn_of_engine;
 use crate::observe::metrics::QueryKind;
 use crate::pool::place::Place;
-use crate::state::{Database, Prepared};
+use crate::state::{Database, PREPARE_TEXT_OFFSET, Prepared};
 
 /// Prepared statements of one session: as many as a server allows to all of them by default.
 const STATEMENTS_MAX: usize = 16_382;
 /// Types of the parameters of one statement, with the names of its attributes: as many as there may be, each with a short name.
 const TYPES_LENGTH_MAX: usize = 1 << 20;
-/// Length of the command byte in front of the text.
-const COMMAND_LENGTH: usize = 1;
-/// Where the text begins in the packets of a COM_STMT_PREPARE.
-pub(super) const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + COMMAND_LENGTH;
 
 /// Where the session is while a statement runs that was prepared in another database.
 struct Elsewhere {
@@ -45,29 +47,16 @@ struct Elsewhere {
 }
 
 impl Session {
-    pub(super) async fn prepare(&mut self, incoming: &mut Incoming) -> Result<(), End> {
+    pub(super) async fn prepare(&mut self, incoming: &mut Incoming) -> Handled {
         let sequence = incoming.reply_sequence;
-        let mut analysis = match analyse_as_innodb(incoming, &self.state.lex) {
-            Ok(analysis) => analysis,
-            Err(error) => return self.reply_error(&error, sequence).await,
-        };
-        if let Err(error) = self.admit_preparation(incoming, &analysis) {
-            return self.reply_error(&error, sequence).await;
-        }
-        let text = &incoming.payload()[COMMAND_LENGTH..];
-        let digest = self.digest(text);
+        let mut analysis = analyse_as_innodb(incoming, &self.state.lex)?;
+        self.admit_preparation(incoming, &analysis)?;
+        let digest = self.digest(incoming.text());
         if analysis.asks_for_reports(self.state.chooses_reports) {
-            let length = text.len();
-            match keep_reports(text, &self.state.lex) {
-                Ok(text) => incoming.replace_text(length, &text),
-                Err(error) => return self.reply_error(&error, sequence).await,
-            }
+            incoming.replace_text(&keep_reports(incoming.text(), &self.state.lex)?);
         }
         self.allow_replan(true);
-        let Shaped { target, whole } = match self.prepare_in_shard(incoming, &mut analysis).await {
-            Ok(shaped) => shaped,
-            Err(failure) => return self.answer_failure(failure, sequence).await,
-        };
+        let Shaped { target, whole } = self.prepare_in_shard(incoming, &mut analysis).await?;
         let id = self.state.take_statement_id();
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Prepare);
         request.is_read_only = true;
@@ -79,15 +68,13 @@ impl Session {
             database: self.state.database.clone(),
             digest: Some(digest),
             over_shards: whole,
-            parent: self.trace_preparation(&mut request),
+            parent: trace_preparation(&self.worker, &self.state, &mut request),
             ..analysed(&request.wire, self.state.lex, analysis)
         };
         self.state.statements.insert(id, statement);
         // It may be about to ask for them.
-        let (diagnostics, target) = (
-            self.context.diagnostics.take(),
-            self.transaction.last_target(),
-        );
+        let diagnostics = self.context.diagnostics.take();
+        let target = self.transaction.last_target();
         let result = self
             .executor()
             .run(&mut request, QueryKind::prepare, Goal::Client)
@@ -95,11 +82,11 @@ impl Session {
         self.context.diagnostics = diagnostics;
         self.transaction.set_last_target(target);
         if !matches!(&result, Ok(summary) if summary.error.is_none()) {
-            self.answered_error = result.as_ref().ok().and_then(|it| it.error);
+            self.client.answered_error = result.as_ref().ok().and_then(|it| it.error);
             self.state.statements.remove(&id);
         }
         if let Err(failure) = result {
-            self.answer_failure(failure, sequence).await?;
+            self.answer(Err(failure.into()), sequence).await?;
         }
         if let Some(unsent) = &mut self.unsent {
             *unsent = request.wire;
@@ -119,27 +106,23 @@ impl Session {
         if analysis.is_local() {
             return Err(RouterError::NotPreparable);
         }
-        let sql = &incoming.payload()[COMMAND_LENGTH..];
-        self.check_rights(analysis.needs, &analysis.schemas, sql)?;
+        self.admission()
+            .check_rights(analysis.needs, &analysis.schemas, incoming.text())?;
         if self.state.statements.len() >= STATEMENTS_MAX {
             return Err(RouterError::TooManyStatements(STATEMENTS_MAX));
         }
-        self.hold_besides(kept_of_text(incoming.wire.len(), &analysis.schemas))
+        let bytes = kept_of_text(incoming.wire.len(), &analysis.schemas);
+        self.memory.hold_besides(&self.state, bytes)
     }
 
-    pub(super) async fn execute(
-        &mut self,
-        incoming: &mut Incoming,
-        id: u32,
-        flags: u8,
-    ) -> Result<(), End> {
+    pub(super) async fn execute(&mut self, incoming: &mut Incoming, id: u32, flags: u8) -> Handled {
         let own = self.go_to_database_of(id);
-        let result = match self.check_pace() {
-            Ok(()) => pin!(self.execute_here(incoming, id, flags)).await,
-            Err(error) => self.reply_error(&error, incoming.reply_sequence).await,
-        };
+        let mut result = pin!(self.execute_here(incoming, id, flags)).await;
+        if result.is_err() {
+            result = Box::pin(self.answer(result, incoming.reply_sequence)).await;
+        }
         if result.is_ok() && self.state.statements.get(&id).is_some_and(was_myisam) {
-            Box::pin(self.warn_of_engine()).await;
+            Box::pin(warn_of_engine(&mut self.executor())).await;
         }
         self.come_back(own);
         // Whatever became of it: the client sends them again before the next execution.
@@ -147,16 +130,11 @@ impl Session {
         result
     }
 
-    async fn execute_here(
-        &mut self,
-        incoming: &mut Incoming,
-        id: u32,
-        flags: u8,
-    ) -> Result<(), End> {
+    async fn execute_here(&mut self, incoming: &mut Incoming, id: u32, flags: u8) -> Handled {
+        self.admission().check_pace()?;
         let sequence = incoming.reply_sequence;
         let Some(statement) = self.state.statements.get_mut(&id) else {
-            let error = RouterError::UnknownStatement(id);
-            return self.reply_error(&error, sequence).await;
+            return Err(RouterError::UnknownStatement(id).into());
         };
         let text = Rc::clone(&statement.prepare_wire);
         let over_shards = statement.over_shards.clone();
@@ -164,9 +142,7 @@ impl Session {
         let sql = over_shards.as_deref().unwrap_or(as_prepared);
         self.state.process.begin("Execute", sql);
         let types_length = statement.types.len();
-        if let Err(error) = keep_types(statement, incoming.payload(), self.state.capabilities) {
-            return self.reply_error(&error, sequence).await;
-        }
+        keep_types(statement, incoming.payload(), self.state.capabilities)?;
         let keeps_other_length = statement.types.len() != types_length;
         let mut request = execution_of(statement, id, flags);
         let (needs, parent) = (statement.needs, statement.parent.take());
@@ -174,40 +150,37 @@ impl Session {
         // Long data is dropped when an execution ends.
         let is_atomic = statement.is_query && statement.long_data.is_empty();
         self.allow_replan(is_atomic);
-        if keeps_other_length && let Err(error) = self.hold_types(id, incoming.wire.len()) {
-            return self.reply_error(&error, sequence).await;
+        if keeps_other_length {
+            self.memory
+                .hold_types(&mut self.state, id, incoming.wire.len())?;
         }
         // They may have changed since it was prepared.
-        let mut checked = self.check_rights(needs, &request.schemas, sql);
+        self.admission()
+            .check_rights(needs, &request.schemas, sql)?;
         let is_ddl = request.traits.contains(Traits::IMPLICIT_COMMIT);
-        if is_ddl && checked.is_ok() {
-            checked = self.check_workflows(&request.schemas, sql);
+        if is_ddl {
+            self.admission().check_workflows(&request.schemas, sql)?;
         }
-        if is_read_anew && checked.is_ok() {
-            checked = self.check_reading(id);
+        if is_read_anew {
+            self.check_reading(id)?;
         }
-        let has_limits = self.has_limits(request.traits) && checked.is_ok();
-        if has_limits && is_query(&classify(sql, &self.state.lex).kind) {
-            checked = self
-                .context
-                .begin_limits(&self.worker, &mut self.state, sql);
+        let state = &mut self.state;
+        if has_limits(state, request.traits) && is_query(&classify(sql, &state.lex).kind) {
+            self.context.begin_limits(&self.worker, state, sql)?;
         }
-        if let Err(error) = checked {
-            return self.reply_error(&error, sequence).await;
+        if self.state.leave_broken(request.ends_transaction, true)? {
+            return self.reply(LocalReply::Done, sequence).await;
         }
-        match self.state.leave_broken(request.ends_transaction, true) {
-            Ok(false) => {}
-            Ok(true) => return self.reply_ok(sequence).await,
-            Err(error) => return self.reply_error(&error, sequence).await,
-        }
-        if is_ddl && Box::pin(self.answer_prepared_ddl(sql, sequence)).await? {
-            return Ok(());
+        if is_ddl && let Some(reply) = Box::pin(self.alter_online(sql)).await? {
+            return self.reply(reply, sequence).await;
         }
         let asks_router =
             self.context.diagnostics.is_some() && request.traits.intersects(Traits::ASKS_BACK);
-        if over_shards.is_some() || asks_router || self.suspect(sql, &request.schemas).is_some() {
-            let whole =
-                over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[COMMAND_LENGTH..]));
+        if over_shards.is_some()
+            || asks_router
+            || self.rewriter().suspect(sql, &request.schemas).is_some()
+        {
+            let whole = over_shards.unwrap_or_else(|| Rc::from(&join_payload(&text)[1..]));
             request.target = Box::pin(self.execute_over_shards(incoming, id, &whole)).await?;
             if request.target.is_none() {
                 return Ok(());
@@ -221,8 +194,18 @@ impl Session {
         }
         request.wire = std::mem::take(&mut incoming.wire);
         request.ends_transaction = self.state.end_here(request.ends_transaction);
-        self.trace_execution(&mut request, id, parent);
+        trace_execution(&self.worker, &self.state, &mut request, id, parent);
         pin!(self.carry_out(request, sequence, QueryKind::execute)).await
+    }
+
+    /// None: the statement goes to the servers as it is.
+    async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
+        let executor = &mut self.executor();
+        Ok(match (OnlineAlter { executor }).alter_online(sql).await? {
+            // It was prepared as a statement without a result.
+            Some(LocalReply::Rows(_)) => Some(LocalReply::Changed(Changes::default())),
+            other => other,
+        })
     }
 
     /// Where a connection does not know the statement yet, its server reads the text as it reads others now.
@@ -230,25 +213,25 @@ impl Session {
         let Some(statement) = self.state.statements.get(&id) else {
             return Ok(());
         };
-        let payload = join_payload(&statement.prepare_wire);
-        let sql = statement
-            .over_shards
-            .as_deref()
-            .unwrap_or(&payload[COMMAND_LENGTH..]);
+        let sql = &statement.text();
         let analysis = analyse(sql, &self.state.lex)?;
-        self.check_rights(analysis.needs, &analysis.schemas, sql)
+        self.admission()
+            .check_rights(analysis.needs, &analysis.schemas, sql)
     }
 
     /// The command has no answer, so what is wrong with it is told by the execution, or ends the session.
-    pub(super) fn keep_long_data(&mut self, incoming: &Incoming, id: u32) -> Result<(), End> {
+    pub(super) fn keep_long_data(
+        &mut self,
+        incoming: &Incoming,
+        id: u32,
+    ) -> Result<(), RouterError> {
         let limit = self.shared.packet_length_max;
-        self.hold_besides(incoming.wire.len())
-            .map_err(End::Refused)?;
+        self.memory.hold_besides(&self.state, incoming.wire.len())?;
         let Some(statement) = self.state.statements.get_mut(&id) else {
             return Ok(());
         };
         if statement.long_data.len() + incoming.wire.len() > limit {
-            return Err(End::Refused(RouterError::PacketTooLarge(limit)));
+            return Err(RouterError::PacketTooLarge(limit));
         }
         statement.long_data.extend_from_slice(&incoming.wire);
         Ok(())
@@ -256,13 +239,13 @@ impl Session {
 
     pub(super) fn forget_long_data(&mut self, id: u32) {
         if let Some(statement) = self.state.statements.get_mut(&id) {
-            self.recounts |= !statement.long_data.is_empty();
+            self.memory.recounts |= !statement.long_data.is_empty();
             statement.long_data = Vec::new();
         }
     }
 
     pub(super) fn close_statement(&mut self, id: u32) {
-        self.recounts = true;
+        self.memory.recounts = true;
         self.state.close_statement(id);
     }
 
@@ -289,34 +272,24 @@ impl Session {
         }
     }
 
-    pub(super) async fn reset_statement(
-        &mut self,
-        incoming: &mut Incoming,
-        id: u32,
-    ) -> Result<(), End> {
+    pub(super) async fn reset_statement(&mut self, incoming: &mut Incoming, id: u32) -> Handled {
         let sequence = incoming.reply_sequence;
         if !self.state.statements.contains_key(&id) {
-            return self
-                .reply_error(&RouterError::UnknownStatement(id), sequence)
-                .await;
+            return Err(RouterError::UnknownStatement(id).into());
         }
         self.forget_long_data(id);
         if !self.state.pins.cursors.contains(&id) {
-            return self.reply_ok(sequence).await;
+            return self.reply(LocalReply::Done, sequence).await;
         }
         self.continue_statement(incoming, id, Answer::Single).await
     }
 
-    pub(super) async fn fetch(&mut self, incoming: &mut Incoming, id: u32) -> Result<(), End> {
+    pub(super) async fn fetch(&mut self, incoming: &mut Incoming, id: u32) -> Handled {
         if !self.state.statements.contains_key(&id) {
-            return self
-                .reply_error(&RouterError::UnknownStatement(id), incoming.reply_sequence)
-                .await;
+            return Err(RouterError::UnknownStatement(id).into());
         }
         if !self.state.pins.cursors.contains(&id) {
-            return self
-                .reply_error(&RouterError::NoOpenCursor(id), incoming.reply_sequence)
-                .await;
+            return Err(RouterError::NoOpenCursor(id).into());
         }
         self.continue_statement(incoming, id, Answer::Rows).await
     }
@@ -326,12 +299,13 @@ impl Session {
         incoming: &mut Incoming,
         id: u32,
         answer: Answer,
-    ) -> Result<(), End> {
+    ) -> Handled {
         let mut request = Request::new(std::mem::take(&mut incoming.wire), answer);
         request.prepared = Some(PreparedUse::Continue(id));
         let own = self.go_to_database_of(id);
         let sequence = incoming.reply_sequence;
         let result = self.carry_out(request, sequence, QueryKind::execute).await;
+        let result = self.answer(result, sequence).await;
         self.come_back(own);
         result
     }
@@ -339,27 +313,20 @@ impl Session {
 
 /// Analyses a COM_STMT_PREPARE. A table that asks for MyISAM gets InnoDB, as in a query.
 fn analyse_as_innodb(incoming: &mut Incoming, lex: &LexOptions) -> Result<Analysis, RouterError> {
-    let sql = &incoming.payload()[COMMAND_LENGTH..];
+    let sql = incoming.text();
     let refusal = match analyse(sql, lex) {
         Err(error @ RouterError::Unsupported(Unsupported::Engine)) => error,
         other => return other,
     };
-    let (length, text) = (sql.len(), with_innodb(sql, lex).ok_or(refusal)?);
-    incoming.replace_text(length, &text);
+    let text = with_innodb(sql, lex).ok_or(refusal)?;
+    incoming.replace_text(&text);
     analyse(&text, lex)
 }
 
 fn was_myisam(statement: &Prepared) -> bool {
     // Every execution asks, and nearly none is DDL.
-    if !statement
-        .traits
-        .intersects(Traits::IMPLICIT_COMMIT | Traits::TEMPORARY_TABLE)
-    {
-        return false;
-    }
-    let sent = &statement.prepare_wire[PREPARE_TEXT_OFFSET..];
-    let sql = statement.over_shards.as_deref().unwrap_or(sent);
-    sql.starts_with(WAS_MYISAM.as_bytes())
+    let of_ddl = Traits::IMPLICIT_COMMIT | Traits::TEMPORARY_TABLE;
+    statement.traits.intersects(of_ddl) && statement.raw_text().starts_with(WAS_MYISAM.as_bytes())
 }
 
 /// What the executor has to know of an execution, without its packets.

@@ -1,56 +1,129 @@
-//! Writes the router's own responses to the client, mainly errors.
+//! Writes the router's own responses to the client: its results, and the errors of all commands.
 
 use std::io;
-use std::time::Duration;
 
-use tokio::time::timeout;
 use vt_wire::error_code;
-use vt_wire::packet::{FrameError, HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
-use vt_wire::response::ERR_BYTE;
+use vt_wire::reader::put_lenenc_bytes;
+use vt_wire::response::{OkPacket, put_rows_end};
 
+use super::switches::explained_by_switch;
 use super::{End, Session};
+use crate::backend::Failure;
 use crate::backend::diagnostics::Diagnostics;
-use crate::backend::sink::write_within;
+use crate::catalog::Names;
 use crate::error::{self, RouterError};
+use crate::local::LocalReply;
 use crate::observe::metrics::ErrorClass;
+use crate::state::State;
 
-/// A client that sends too much for longer gets its error without being heard to the end.
-const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
-/// For the goodbye of TLS, and what a write that was given up has left in its buffer.
-const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+/// Session tracker: the schema changed.
+const TRACK_SCHEMA: u8 = 1;
+
+/// Ok: the client has its answer, or the command has none.
+pub(super) type Handled = Result<(), Unanswered>;
+
+/// Why a command has no answer yet. [`Session::answer`] sends it.
+pub(super) enum Unanswered {
+    Refused(RouterError),
+    /// It failed while it ran. If a switch explains that, it is planned again.
+    Failed(Failure),
+    Ended(End),
+}
+
+impl From<RouterError> for Unanswered {
+    fn from(error: RouterError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+impl From<Failure> for Unanswered {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<io::Error> for Unanswered {
+    fn from(error: io::Error) -> Self {
+        Self::Ended(error.into())
+    }
+}
 
 impl Session {
-    /// `wire` begins with a packet.
-    pub(super) async fn write(&mut self, wire: &[u8]) -> io::Result<()> {
-        if let Some(&[ERR_BYTE, low, high, ..]) = wire.get(HEADER_LENGTH..) {
-            self.answered_error = Some(u16::from_le_bytes([low, high]));
+    pub(super) async fn reply(&mut self, reply: LocalReply, sequence: u8) -> Handled {
+        let (state, mut ok, mut bytes) = (&self.state, OkPacket::default(), Vec::new());
+        match reply {
+            LocalReply::Packets(wire) => return Ok(self.client.write(&wire).await?),
+            LocalReply::Rows(result) => {
+                result.put(&mut bytes, sequence, state.status, state.capabilities);
+                return Ok(self.client.write(&bytes).await?);
+            }
+            LocalReply::Done => {}
+            LocalReply::Selected => {
+                let mut item = Vec::new();
+                put_lenenc_bytes(&mut item, state.database_name().as_bytes());
+                bytes.push(TRACK_SCHEMA);
+                put_lenenc_bytes(&mut bytes, &item);
+                ok.session_state = &bytes;
+            }
+            LocalReply::Counted {
+                affected_rows,
+                warnings,
+            } => (ok.affected_rows, ok.warnings) = (affected_rows, warnings),
+            LocalReply::Changed(changes) => {
+                let warnings = changes.warnings;
+                if let Some((matched, changed)) = changes.updated {
+                    let info = format!(
+                        "Rows matched: {matched}  Changed: {changed}  Warnings: {warnings}"
+                    );
+                    bytes = info.into_bytes();
+                }
+                (ok.affected_rows, ok.warnings) = (changes.affected_rows, warnings);
+                (ok.last_insert_id, ok.info) = (changes.last_insert_id, &bytes);
+                self.context.keep_diagnostics(Diagnostics {
+                    affected_rows: Some(changes.affected_rows),
+                    warnings,
+                    conditions: changes.conditions,
+                    ..Diagnostics::default()
+                });
+            }
         }
-        let limit = self.shared.client_write_time_max;
-        write_within(&mut self.client, &self.state.process, limit, wire).await
+        Ok(self.client.send_ok(state, ok, sequence).await?)
     }
 
-    /// The client is told by the end of the stream; that it may be gone already is no news.
-    pub(super) async fn close(&mut self) {
-        let _ = timeout(CLOSE_TIME_MAX, self.client.shutdown()).await;
+    pub(super) async fn end_rows(&mut self, warnings: u16, sequence: u8) -> Handled {
+        let (state, mut end) = (&self.state, Vec::new());
+        put_rows_end(&mut end, state.status, warnings, state.capabilities);
+        Ok(self.client.send(&end, sequence).await?)
     }
 
-    pub(super) async fn send(&mut self, payload: &[u8], sequence: u8) -> Result<(), End> {
-        let mut wire = Vec::with_capacity(payload.len() + HEADER_LENGTH);
-        put_packet(&mut wire, sequence, payload);
-        Ok(self.write(&wire).await?)
+    /// Sends the error, or lets the command be planned again. Whoever has changed the session's database for one
+    /// statement calls it before changing that back. Afterwards only [`Unanswered::Ended`] is left.
+    pub(super) async fn answer(&mut self, handled: Handled, sequence: u8) -> Handled {
+        let failure = match handled {
+            Err(Unanswered::Refused(error)) => return self.reply_error(&error, sequence).await,
+            Err(Unanswered::Failed(failure)) => failure,
+            done => return done,
+        };
+        match explained_by_switch(&self.worker, &self.state, failure) {
+            Failure::Answer(RouterError::RoutingChanged(_)) => self.unsent = Some(Vec::new()),
+            Failure::AnswerAfterPart(RouterError::RoutingChanged(_), next) if next == sequence => {
+                self.unsent = Some(Vec::new())
+            }
+            Failure::Answer(error) => self.reply_error(&error, sequence).await?,
+            Failure::AnswerAfterPart(error, next) => self.reply_error(&error, next).await?,
+            Failure::Client(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
-    pub(super) async fn reply_error(
-        &mut self,
-        error: &RouterError,
-        sequence: u8,
-    ) -> Result<(), End> {
-        if self.hangs_up_at(error) {
-            return Err(End::Refused(error.clone()));
+    async fn reply_error(&mut self, error: &RouterError, sequence: u8) -> Handled {
+        if hangs_up_at(&self.state, error) {
+            return Err(Unanswered::Ended(End::Refused(error.clone())));
         }
         self.count_error(error);
-        self.audit_error(error);
-        let mut wire = Vec::new();
+        if let Some(trail) = &mut self.client.trail {
+            trail.note_error(error);
+        }
         let is_interrupted = error.code() == error_code::QUERY_INTERRUPTED;
         let restated = match self.state.process.expired() {
             _ if is_interrupted && self.state.process.report_deadlock() => {
@@ -59,82 +132,19 @@ impl Session {
             Some((limit_ms, setting)) if is_interrupted => {
                 Some(RouterError::StatementTooLong { limit_ms, setting })
             }
-            _ => self.renamed(error),
+            _ => self
+                .context
+                .names
+                .as_ref()
+                .and_then(|it| renamed(it, error)),
         };
         let error = restated.as_ref().unwrap_or(error);
-        error.put(&mut wire, sequence);
+
         if self.context.names.is_some() {
             self.context
                 .keep_diagnostics(Diagnostics::of_warning("Error", error));
         }
-        Ok(self.write(&wire).await?)
-    }
-
-    /// A server's error with the keyspace's name in place of a shard's.
-    fn renamed(&self, error: &RouterError) -> Option<RouterError> {
-        let RouterError::OfServer {
-            code,
-            sql_state,
-            message,
-        } = error
-        else {
-            return None;
-        };
-        let renamed = self
-            .context
-            .names
-            .as_ref()?
-            .renames
-            .apply(message.as_bytes())?;
-        Some(RouterError::OfServer {
-            code: *code,
-            sql_state: *sql_state,
-            message: String::from_utf8_lossy(&renamed).into_owned(),
-        })
-    }
-
-    /// Tells the client why its session ends.
-    pub(super) async fn refuse(&mut self, error: RouterError, sequence: u8) -> End {
-        let mut wire = Vec::new();
-        error.put(&mut wire, sequence);
-        match self.write(&wire).await {
-            Ok(()) => End::Refused(error),
-            Err(failed) => End::Client(failed),
-        }
-    }
-
-    /// Refuses a command that cannot be read. A client reads no answer before it has sent everything, so one that is too long is read and
-    /// dropped first.
-    pub(super) async fn refuse_command(&mut self, error: FrameError) -> End {
-        let mut sequence = 1;
-        if matches!(error, FrameError::TooLong { .. }) {
-            let _ = timeout(SKIP_TIME_MAX, self.skip_command(&mut sequence)).await;
-            self.client.begin_answer();
-        }
-        self.refuse(error.into(), sequence).await
-    }
-
-    async fn skip_command(&mut self, sequence: &mut u8) {
-        let (mut left, mut is_last) = (0, false);
-        loop {
-            let here = self.client.input().len().min(left);
-            self.client.consume(here);
-            left -= here;
-            if left == 0 && is_last {
-                return;
-            }
-            match Header::peek(self.client.input()) {
-                Some(header) => {
-                    (left, is_last) = (
-                        HEADER_LENGTH + header.length,
-                        header.length < PAYLOAD_LENGTH_MAX,
-                    );
-                    *sequence = header.sequence.wrapping_add(1);
-                }
-                None if matches!(self.client.fill().await, Ok(1..)) => {}
-                None => return,
-            }
-        }
+        Ok(self.client.send(&error.payload(), sequence).await?)
     }
 
     pub(super) fn count_error(&self, error: &RouterError) {
@@ -145,6 +155,27 @@ impl Session {
             metrics.count_failure(self.state.database_name());
         }
     }
+}
+
+/// A replica gives up for good at an error in its first questions. It tries again after a connection that broke.
+fn hangs_up_at(state: &State, error: &RouterError) -> bool {
+    let passes = [
+        error::SESSION_STATE_LOST,
+        error::NO_PRIMARY,
+        error::HOLD_FULL,
+        error::OUTCOME_UNKNOWN,
+    ];
+    passes.contains(&error.code()) && state.known_user().is_some_and(|it| it.is_streamer())
+}
+
+/// A server's error with the keyspace's name in place of a shard's.
+fn renamed(names: &Names, error: &RouterError) -> Option<RouterError> {
+    let mut error = error.clone();
+    let RouterError::OfServer { message, .. } = &mut error else {
+        return None;
+    };
+    *message = String::from_utf8_lossy(&names.renames.apply(message.as_bytes())?).into_owned();
+    Some(error)
 }
 
 /// Whose fault an error is, for the metrics.

@@ -2,21 +2,18 @@
 
 use std::time::Instant;
 
-use vt_interpreter::Changes;
-use vt_wire::response::{OK_BYTE, OkPacket, put_rows_end};
-
-use super::{End, Session};
+use super::{Session, Unanswered};
 use crate::analysis::Analysis;
 use crate::backend::Target;
-use crate::backend::diagnostics::Diagnostics;
 use crate::catalog::StatementCatalog;
 use crate::execute::{Reply, ServerStatement, record_digest};
+use crate::local::LocalReply;
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::digests::{Cost, DigestId, Outcome};
 
 /// How the client asked.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
+pub(super) struct ReplyForm {
     pub sequence: u8,
     pub digest: Option<DigestId>,
     /// By a prepared statement.
@@ -58,14 +55,14 @@ impl Session {
         catalog: StatementCatalog,
         sql: &[u8],
         analysis: &Analysis,
-        asked: Asked,
-    ) -> Result<Option<ServerStatement>, End> {
-        let (started, sequence) = (Instant::now(), asked.sequence);
+        form: ReplyForm,
+    ) -> Result<Option<ServerStatement>, Unanswered> {
+        let (started, sequence) = (Instant::now(), form.sequence);
         let reply = self
             .executor()
-            .run_sharded(catalog, (sql, analysis), asked.is_binary, sequence)
+            .run_sharded(catalog, (sql, analysis), form.is_binary, sequence)
             .await;
-        if let Some(digest) = asked.digest {
+        if let Some(digest) = form.digest {
             let scatter = self.context.scatter.take().unwrap_or_default();
             let cost = Cost {
                 shards: scatter.shards as u64,
@@ -74,59 +71,23 @@ impl Session {
             };
             self.worker.digests.record_cost(digest, cost);
         }
-        let answered = match reply {
+        let handled = match reply {
             Ok(Reply::Forward(statement)) => return Ok(Some(statement)),
-            Ok(Reply::Packets(answer)) => self.write(&answer).await.map_err(End::from),
-            Ok(Reply::Changed(changes, sequence)) => self.reply_changes(changes, sequence).await,
-            Ok(Reply::EndOfRows(diagnostics, sequence)) => {
-                self.end_rows(diagnostics, sequence).await
+            Ok(Reply::Packets(answer)) => self.reply(LocalReply::Packets(answer), sequence).await,
+            Ok(Reply::Changed(changes, sequence)) => {
+                self.reply(LocalReply::Changed(changes), sequence).await
             }
-            Err(failure) => self.answer_failure(failure, sequence).await,
+            Ok(Reply::EndOfRows(diagnostics, sequence)) => {
+                let warnings = diagnostics.warnings;
+                self.context.keep_diagnostics(diagnostics);
+                self.end_rows(warnings, sequence).await
+            }
+            Err(failure) => self.answer(Err(failure.into()), sequence).await,
         };
-        if let Some(digest) = asked.digest.filter(|_| self.unsent.is_none()) {
+        if let Some(digest) = form.digest.filter(|_| self.unsent.is_none()) {
             self.count_whole(digest, started);
         }
-        answered.map(|()| None)
-    }
-
-    async fn end_rows(&mut self, diagnostics: Diagnostics, sequence: u8) -> Result<(), End> {
-        let (state, mut end) = (&self.state, Vec::new());
-        put_rows_end(
-            &mut end,
-            state.status,
-            diagnostics.warnings,
-            state.capabilities,
-        );
-        self.context.keep_diagnostics(diagnostics);
-        self.send(&end, sequence).await
-    }
-
-    pub(super) async fn reply_changes(
-        &mut self,
-        changes: Changes,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let warnings = changes.warnings;
-        let info = changes.updated.map(|(matched, changed)| {
-            format!("Rows matched: {matched}  Changed: {changed}  Warnings: {warnings}")
-        });
-        let mut payload = Vec::new();
-        let ok = OkPacket {
-            affected_rows: changes.affected_rows,
-            last_insert_id: changes.last_insert_id,
-            warnings,
-            status: self.state.status,
-            info: info.as_deref().unwrap_or_default().as_bytes(),
-            ..OkPacket::default()
-        };
-        ok.put(&mut payload, OK_BYTE, self.state.capabilities);
-        self.context.keep_diagnostics(Diagnostics {
-            affected_rows: Some(changes.affected_rows),
-            warnings,
-            conditions: changes.conditions,
-            ..Diagnostics::default()
-        });
-        self.send(&payload, sequence).await
+        handled.map(|()| None)
     }
 
     /// Counts a statement that ran as several under the client's text.

@@ -5,78 +5,76 @@
 use vt_sql::TraceParent;
 use vt_wire::packet::{HEADER_LENGTH, Header};
 
-use super::Session;
-use crate::backend::Request;
+use crate::backend::{Request, Worker};
 use crate::observe::spans::Named;
-
-/// Where the text begins in a COM_STMT_PREPARE.
-const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;
+use crate::state::{PREPARE_TEXT_OFFSET, State};
 
 /// Commands over several packets, of 16 MiB and more, may begin a trace and are not searched for one.
 fn is_single(wire: &[u8]) -> bool {
     Header::peek(wire).is_some_and(|header| HEADER_LENGTH + header.length == wire.len())
 }
 
-impl Session {
-    /// For a COM_QUERY, whose text is its last `length` bytes.
-    pub(super) fn trace_query(&self, request: &mut Request, length: usize) {
-        let Some(sampler) = &self.worker.sampler else {
-            return;
-        };
-        let wire = &mut request.wire;
-        if !is_single(wire) {
-            request.span = sampler.begin(None);
-            return;
-        }
-        let text = wire.len() - length;
-        let named = Named::by_query(wire, text, &self.state.lex, self.state.capabilities);
-        request.span = sampler.begin(named.parent());
-        if let Some(span) = &request.span
-            && sampler.tracing.tells_server
-        {
-            named.replace(wire, &span.own);
-            named.add_comment(wire, text, &span.own);
-        }
+/// For a COM_QUERY, whose text is its last `length` bytes.
+pub(super) fn trace_query(worker: &Worker, state: &State, request: &mut Request, length: usize) {
+    let Some(sampler) = &worker.sampler else {
+        return;
+    };
+    let wire = &mut request.wire;
+    if !is_single(wire) {
+        request.span = sampler.begin(None);
+        return;
     }
-
-    /// For a COM_STMT_PREPARE. Returns the trace that its text names: it is also that of the first execution. The text stays as it
-    /// is, for it is that of all executions.
-    pub(super) fn trace_preparation(&self, request: &mut Request) -> Option<TraceParent> {
-        let sampler = self.worker.sampler.as_ref()?;
-        let wire = &request.wire;
-        let parent = is_single(wire)
-            .then(|| Named::by_text(wire, PREPARE_TEXT_OFFSET, &self.state.lex).parent())
-            .flatten();
-        request.span = sampler.begin(parent);
-        parent
+    let text = wire.len() - length;
+    let named = Named::by_query(wire, text, &state.lex, state.capabilities);
+    request.span = sampler.begin(named.parent());
+    if let Some(span) = &request.span
+        && sampler.tracing.tells_server
+    {
+        named.replace(wire, &span.own);
+        named.add_comment(wire, text, &span.own);
     }
+}
 
-    /// For a COM_STMT_EXECUTE; `parent` is what its text has to say.
-    pub(super) fn trace_execution(
-        &self,
-        request: &mut Request,
-        id: u32,
-        parent: Option<TraceParent>,
-    ) {
-        let (Some(sampler), Some(statement)) =
-            (&self.worker.sampler, self.state.statements.get(&id))
-        else {
-            return;
-        };
-        let wire = &mut request.wire;
-        // Behind long data nobody knows which values are still to come.
-        let named = match is_single(wire) && statement.long_data.is_empty() {
-            true => {
-                let (count, types) = (statement.parameters, &statement.types);
-                Named::by_execution(wire, count, types, self.state.capabilities)
-            }
-            false => Named::default(),
-        };
-        request.span = sampler.begin(named.parent().or(parent));
-        if let Some(span) = &request.span
-            && sampler.tracing.tells_server
-        {
-            named.replace(wire, &span.own);
+/// For a COM_STMT_PREPARE. Returns the trace that its text names: it is also that of the first execution. The text stays as it
+/// is, for it is that of all executions.
+pub(super) fn trace_preparation(
+    worker: &Worker,
+    state: &State,
+    request: &mut Request,
+) -> Option<TraceParent> {
+    let sampler = worker.sampler.as_ref()?;
+    let wire = &request.wire;
+    let parent = is_single(wire)
+        .then(|| Named::by_text(wire, PREPARE_TEXT_OFFSET, &state.lex).parent())
+        .flatten();
+    request.span = sampler.begin(parent);
+    parent
+}
+
+/// For a COM_STMT_EXECUTE; `parent` is what its text has to say.
+pub(super) fn trace_execution(
+    worker: &Worker,
+    state: &State,
+    request: &mut Request,
+    id: u32,
+    parent: Option<TraceParent>,
+) {
+    let (Some(sampler), Some(statement)) = (&worker.sampler, state.statements.get(&id)) else {
+        return;
+    };
+    let wire = &mut request.wire;
+    // Behind long data nobody knows which values are still to come.
+    let named = match is_single(wire) && statement.long_data.is_empty() {
+        true => {
+            let (count, types) = (statement.parameters, &statement.types);
+            Named::by_execution(wire, count, types, state.capabilities)
         }
+        false => Named::default(),
+    };
+    request.span = sampler.begin(named.parent().or(parent));
+    if let Some(span) = &request.span
+        && sampler.tracing.tells_server
+    {
+        named.replace(wire, &span.own);
     }
 }

@@ -9,12 +9,14 @@ use vt_wire::binlog::request::DumpRequest;
 use vt_wire::command::CommandByte;
 use vt_wire::response::put_rows_end;
 
-use super::{End, Incoming, Session};
+use super::{End, Handled, Incoming, Session, Unanswered};
 use crate::Phase;
 use crate::backend::internal::error_of;
+use crate::backend::user_variable::read_variable;
 use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
-use crate::error::{self, RouterError};
-use crate::execute::ServerStatement;
+use crate::error::RouterError;
+use crate::local::LocalReply;
+use crate::state::State;
 use crate::stream::Stop;
 use crate::stream::feed::Feed;
 use crate::stream::serve::{Meant, Stream, Streamer};
@@ -24,65 +26,35 @@ impl Session {
         &mut self,
         command: CommandByte,
         incoming: &Incoming,
-    ) -> Result<(), End> {
-        let sequence = incoming.reply_sequence;
-        let error = match command {
+    ) -> Handled {
+        match command {
             // Nobody keeps a list of replicas, and the dump checks the rights.
-            CommandByte::REGISTER_REPLICA => return self.reply_ok(sequence).await,
-            CommandByte::BINLOG_DUMP_GTID => match self.new_stream(incoming).await {
-                Ok(stream) => return self.serve_stream(stream).await,
-                Err(error) => error,
-            },
-            CommandByte::BINLOG_DUMP => RouterError::DumpByFile,
-            other => RouterError::CommandRefused(other.name()),
-        };
-        self.reply_error(&error, sequence).await
-    }
-
-    /// A replica gives up for good at an error in its first questions. It tries again after a connection that broke.
-    pub(super) fn hangs_up_at(&self, error: &RouterError) -> bool {
-        let passes = [
-            error::SESSION_STATE_LOST,
-            error::NO_PRIMARY,
-            error::HOLD_FULL,
-            error::OUTCOME_UNKNOWN,
-        ];
-        passes.contains(&error.code()) && self.known_user().is_some_and(|it| it.is_streamer())
-    }
-
-    /// Answers SHOW BINARY LOG STATUS and SHOW BINARY LOGS for a user who may stream. False for any other statement or user.
-    pub(super) async fn show_log(&mut self, sql: &[u8], sequence: u8) -> Result<bool, End> {
-        match self.streamer().show_log(sql).await {
-            None => return Ok(false),
-            Some(Ok(result)) => self.reply_result(&result, sequence).await?,
-            Some(Err(error)) => self.reply_error(&error, sequence).await?,
+            CommandByte::REGISTER_REPLICA => {
+                self.reply(LocalReply::Done, incoming.reply_sequence).await
+            }
+            CommandByte::BINLOG_DUMP_GTID => {
+                let stream = self.new_stream(incoming).await?;
+                Err(Unanswered::Ended(self.serve_stream(stream).await))
+            }
+            CommandByte::BINLOG_DUMP => Err(RouterError::DumpByFile.into()),
+            other => Err(RouterError::CommandRefused(other.name()).into()),
         }
-        Ok(true)
     }
 
-    fn streamer(&mut self) -> Streamer<'_> {
+    pub(super) fn streamer(&mut self) -> Streamer<'_> {
         Streamer {
             worker: &self.worker,
             shared: &self.shared,
-            client: &mut self.client,
+            client: &mut self.client.channel,
             state: &mut self.state,
         }
     }
 
-    /// A variable that clients set under its old name, its new one, or both.
-    async fn source_variable(&mut self, name: &str) -> Result<String, RouterError> {
-        let both = format!("COALESCE(@source_{name}, @master_{name})");
-        let value = self.variable(both.as_bytes()).await?;
-        Ok(String::from_utf8_lossy(&value).into_owned())
-    }
-
     async fn new_stream(&mut self, incoming: &Incoming) -> Result<Stream, RouterError> {
-        let (meant, request) = (
-            self.streamer().log_meant()?,
-            DumpRequest::parse(&incoming.payload()[1..])?,
-        );
-        let checksum = self.source_variable("binlog_checksum").await?;
-        let period = self.source_variable("heartbeat_period").await?;
+        let meant = self.streamer().log_meant()?;
+        let request = DumpRequest::parse(&incoming.payload()[1..])?;
+        let checksum = source_variable(&mut self.state, "binlog_checksum").await?;
+        let period = source_variable(&mut self.state, "heartbeat_period").await?;
         let period = period
             .parse()
             .ok()
@@ -97,13 +69,13 @@ impl Session {
         )?;
         let mut name_case = NameCase::default();
         if matches!(meant, Meant::Keyspace(_))
-            && self.known_user().is_some_and(|it| it.has_table_grants())
+            && self
+                .state
+                .known_user()
+                .is_some_and(|it| it.has_table_grants())
         {
-            let (target, sql) = (self.state.lease_target(), NAME_CASE_QUERY.into());
-            let answer = self
-                .executor()
-                .result_of(&ServerStatement { target, sql })
-                .await;
+            let mut executor = self.executor();
+            let answer = executor.result_of(&executor.here(NAME_CASE_QUERY)).await;
             name_case = name_case_of(&answer.map_err(error_of)?.rows);
         }
         self.reset();
@@ -118,13 +90,11 @@ impl Session {
     }
 
     /// The session ends with its stream, as at a server.
-    async fn serve_stream(&mut self, mut stream: Stream) -> Result<(), End> {
+    async fn serve_stream(&mut self, mut stream: Stream) -> End {
         let (user, log) = (&self.state.user, &stream.meant);
         tracing::info!(%user, ?log, from = %stream.feed.have, "a client started reading the binary log");
-        let (process, mut phase) = (
-            Arc::clone(&self.state.process),
-            self.shared.phase.subscribe(),
-        );
+        let process = Arc::clone(&self.state.process);
+        let mut phase = self.shared.phase.subscribe();
         let mut streamer = self.streamer();
         let outcome = tokio::select! {
             outcome = streamer.follow_sources(&mut stream) => outcome,
@@ -143,13 +113,20 @@ impl Session {
             }
             Err(Stop::Lost(why)) => {
                 tracing::warn!(log = ?stream.meant, why, "a binary log stream has no source; its client must reconnect");
-                return Err(io::Error::other(why).into());
+                return io::Error::other(why).into();
             }
-            Err(Stop::Gone) => return Err(End::Quit),
+            Err(Stop::Gone) => return End::Quit,
         };
         stream.feed.put_payload(&last);
         // The session is over whether the client takes its last packets or not.
         let _ = self.streamer().flush(&mut stream.feed.ready).await;
-        Err(end)
+        end
     }
+}
+
+/// A variable that clients set under its old name, its new one, or both.
+async fn source_variable(state: &mut State, name: &str) -> Result<String, RouterError> {
+    let both = format!("COALESCE(@source_{name}, @master_{name})");
+    let value = read_variable(state, both.as_bytes()).await?;
+    Ok(String::from_utf8_lossy(&value).into_owned())
 }

@@ -1,14 +1,19 @@
 //! A session's prepared statements, under the ids that its client knows.
 
+use std::borrow::Cow;
 use std::rc::Rc;
 
 use vt_sql::{LexOptions, TraceParent, Traits};
+use vt_wire::packet::{HEADER_LENGTH, join_payload};
 
 use super::{Database, Sight, State, TransactionEnd};
 use crate::observe::digests::DigestId;
 use crate::pool::prepared::Named;
 use crate::pool::settings::Untracked;
 use crate::users::Needs;
+
+/// Where the text begins in the packets of a COM_STMT_PREPARE.
+pub const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;
 
 /// A prepared statement of the session, to be prepared anew wherever it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +76,22 @@ impl Prepared {
             digest: None,
             parent: None,
         }
+    }
+
+    /// The statement as the client sent it.
+    #[must_use]
+    pub fn text(&self) -> Cow<'_, [u8]> {
+        match &self.over_shards {
+            Some(text) => Cow::Borrowed(text),
+            None => Cow::Owned(join_payload(&self.prepare_wire).split_off(1)),
+        }
+    }
+
+    /// The same without a copy. After its first 16 MiB it has the headers of further packets in it.
+    #[must_use]
+    pub fn raw_text(&self) -> &[u8] {
+        let sent = &self.prepare_wire[PREPARE_TEXT_OFFSET..];
+        self.over_shards.as_deref().unwrap_or(sent)
     }
 }
 

@@ -3,15 +3,10 @@
 //! is planned as usual. If a cached plan finds a single shard, the client's own packet is forwarded to a statement that
 //! stays prepared there.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use vt_sql::{Kind, Lexer, TokenKind, Traits};
-use vt_wire::Malformed;
-use vt_wire::command::Command;
-use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
-use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
-use vt_wire::values::Value;
+use vt_sql::{Kind, Traits};
+use vt_wire::packet::{HEADER_LENGTH, put_packet};
 
 use crate::analysis::{Analysis, analyse};
 use crate::backend::{Failure, Savepoint, Target};
@@ -20,55 +15,45 @@ use crate::execute::Describer;
 use crate::execute::{COM_STMT_PREPARE, ServerStatement};
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::metrics::QueryKind;
-use crate::session::literal::Writer;
-use crate::session::sharded::Asked;
-use crate::session::{End, Incoming, Session};
+use crate::rewrite::parameters::{Bound, bind};
+use crate::session::sharded::ReplyForm;
+use crate::session::{Handled, Incoming, Session, Unanswered};
 
 /// Where a statement is prepared, and its text as the client has it.
 #[derive(Debug, Default)]
-pub(in crate::session) struct Shaped {
+pub(super) struct Shaped {
     pub target: Option<Target>,
     pub whole: Option<Rc<[u8]>>,
 }
 
-/// A statement's text with the values of one execution.
-pub(in crate::session) struct Bound {
-    pub sql: Vec<u8>,
-    /// Up to here it is the client's text.
-    first: usize,
-    wants_cursor: bool,
-}
-
 impl Session {
     /// Puts the text by which the first shard knows the statement in the place of the client's, if it means tables of shards.
-    pub(in crate::session) async fn prepare_in_shard(
+    pub(super) async fn prepare_in_shard(
         &mut self,
         incoming: &mut Incoming,
         analysis: &mut Analysis,
     ) -> Result<Shaped, Failure> {
-        self.check_shard(&analysis.first.kind)?;
-        let sql = &incoming.payload()[1..];
-        if let Some(text) = self.fill_facts(sql, analysis, false)? {
-            incoming.replace_text(sql.len(), &text);
+        self.admission().check_shard(&analysis.first.kind)?;
+        let rewriter = self.rewriter();
+        if let Some(text) = rewriter.fill_facts(incoming.text(), analysis, false)? {
+            incoming.replace_text(&text);
         }
-        let sql = &incoming.payload()[1..];
-        if self.catalog_for(analysis).is_none() && self.suspect(sql, &analysis.schemas).is_none() {
+        let sql = incoming.text();
+        if self.catalog_for(analysis).is_none()
+            && rewriter.suspect(sql, &analysis.schemas).is_none()
+        {
             return Ok(Shaped::default());
         }
         // The statement keeps the client's names: the rules may be others when it runs.
         let mut analysis = analyse(sql, &self.state.lex)?;
-        let routed = self.redirect(sql, &mut analysis)?;
+        let routed = rewriter.redirect(sql, &mut analysis)?;
         let Some(mut catalog) = self.catalog_for(&analysis) else {
             return Ok(Shaped::default());
         };
         self.context.names = catalog.names();
-        let Some(text) = Box::pin(
-            Describer {
-                executor: &mut self.executor(),
-            }
-            .shape(&mut catalog, &analysis, routed.as_deref().unwrap_or(sql)),
-        )
-        .await?
+        let (executor, routed) = (&mut self.executor(), routed.as_deref().unwrap_or(sql));
+        let Some(text) =
+            Box::pin(Describer { executor }.shape(&mut catalog, &analysis, routed)).await?
         else {
             return Ok(Shaped {
                 target: self.state.lease_target(),
@@ -76,7 +61,7 @@ impl Session {
             });
         };
         let whole: Rc<[u8]> = Rc::from(sql);
-        incoming.replace_text(whole.len(), &text.sql);
+        incoming.replace_text(&text.sql);
         Ok(Shaped {
             target: text.target,
             whole: Some(whole),
@@ -85,38 +70,24 @@ impl Session {
 
     /// Executes a statement by its text, with the values that came. Returns a shard instead if the statement, as it is now prepared, is to
     /// be executed there.
-    pub(in crate::session) async fn execute_over_shards(
+    pub(super) async fn execute_over_shards(
         &mut self,
         incoming: &Incoming,
         id: u32,
         whole: &[u8],
-    ) -> Result<Option<Target>, End> {
-        let sequence = incoming.reply_sequence;
-        let bound = self.bind(incoming.payload(), id, whole);
-        if let Ok(bound) = &bound
-            && let Some(target) = self.aim(id, whole, bound)
-        {
+    ) -> Result<Option<Target>, Unanswered> {
+        let bound = bind(&self.state, incoming.payload(), id, whole)?;
+        if let Some(target) = self.aim(id, whole, &bound) {
             return Ok(Some(target));
         }
-        let digest = self.state.statements.get(&id).and_then(|it| it.digest);
-        match bound.and_then(|bound| {
-            let mut analysis = analyse(&bound.sql, &self.state.lex)?;
-            Ok((
-                self.restate(&bound.sql, &mut analysis)?
-                    .unwrap_or(bound.sql),
-                analysis,
-            ))
-        }) {
-            Ok((sql, analysis)) => {
-                let asked = Asked {
-                    sequence,
-                    digest,
-                    is_binary: true,
-                };
-                Box::pin(self.execute_text(sql, &analysis, asked)).await?;
-            }
-            Err(error) => self.reply_error(&error, sequence).await?,
-        }
+        let form = ReplyForm {
+            sequence: incoming.reply_sequence,
+            digest: self.state.statements.get(&id).and_then(|it| it.digest),
+            is_binary: true,
+        };
+        let mut analysis = analyse(&bound.sql, &self.state.lex)?;
+        let restated = self.rewriter().restate(&bound.sql, &mut analysis)?;
+        Box::pin(self.execute_text(restated.unwrap_or(bound.sql), &analysis, form)).await?;
         Ok(None)
     }
 
@@ -127,7 +98,7 @@ impl Session {
             && statement.over_shards.is_some()
             && statement.lex == self.state.lex
             && !statement.traits.intersects(Traits::ASKS_BACK)
-            && self.suspect(whole, &statement.schemas).is_none();
+            && self.rewriter().suspect(whole, &statement.schemas).is_none();
         let catalog = self
             .worker
             .catalog_for(&self.state, &statement.schemas, false)
@@ -153,15 +124,13 @@ impl Session {
         &mut self,
         sql: Vec<u8>,
         analysis: &Analysis,
-        asked: Asked,
-    ) -> Result<(), End> {
+        form: ReplyForm,
+    ) -> Handled {
         if self.context.diagnostics.is_some() && analysis.traits.intersects(Traits::ASKS_BACK) {
-            return self
-                .reply_error(&RouterError::DiagnosticsLost, asked.sequence)
-                .await;
+            return Err(RouterError::DiagnosticsLost.into());
         }
         let text = match self.catalog_for(analysis) {
-            Some(catalog) => self.run_sharded(catalog, &sql, analysis, asked).await?,
+            Some(catalog) => self.run_sharded(catalog, &sql, analysis, form).await?,
             None => Some(ServerStatement { target: None, sql }),
         };
         let Some(text) = text else {
@@ -172,113 +141,13 @@ impl Session {
             analysis.first.kind,
             Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete
         ) || Savepoint::of(&analysis.first.kind).is_some();
-        let mut request = match self.executor().request_in(&text, !has_no_rows) {
-            Ok(request) => request,
-            Err(error) => return self.reply_error(&error, asked.sequence).await,
-        };
-        request.digest = asked.digest;
+        let mut request = self.executor().request_in(&text, !has_no_rows)?;
+        request.digest = form.digest;
         let id = request.execution();
         let result = self
-            .carry_out(request, asked.sequence, QueryKind::execute)
+            .carry_out(request, form.sequence, QueryKind::execute)
             .await;
         id.into_iter().for_each(|id| self.close_statement(id));
         result
     }
-
-    pub(in crate::session) fn bind(
-        &self,
-        payload: &[u8],
-        id: u32,
-        sql: &[u8],
-    ) -> Result<Bound, RouterError> {
-        let Some(statement) = self.state.statements.get(&id) else {
-            return Err(RouterError::UnknownStatement(id));
-        };
-        let capabilities = self.state.capabilities;
-        let Command::StmtExecute {
-            flags, parameters, ..
-        } = Command::parse(payload, capabilities)?
-        else {
-            return Err(RouterError::UnknownStatement(id));
-        };
-        let count = statement.parameters;
-        let parsed = Parameters::parse(parameters, count, flags, capabilities);
-        let values = match parsed? {
-            None => Vec::new(),
-            Some(parsed) => {
-                let long = long_data(&statement.long_data);
-                let types = parsed.types.unwrap_or(&statement.types);
-                let values = long.and_then(|long| parsed.values(count, types, &long, capabilities));
-                values?
-            }
-        };
-        let (sql, first) = self.with_values(sql, &values);
-        Ok(Bound {
-            sql,
-            first,
-            wants_cursor: flags & !PARAMETER_COUNT_AVAILABLE != 0,
-        })
-    }
-
-    /// The text with each `?` replaced, and where the first stood.
-    fn with_values(&self, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) {
-        let mut first = sql.len();
-        let charset = self.state.charset();
-        let writer = Writer {
-            options: self.state.lex,
-            charset: &charset,
-        };
-        let mut out = Vec::with_capacity(sql.len() + 16 * values.len());
-        let (mut at, mut values) = (0, values.iter());
-        for token in Lexer::new(sql, &self.state.lex) {
-            if token.kind != TokenKind::Placeholder {
-                continue;
-            }
-            out.extend_from_slice(&sql[at..token.span.start]);
-            first = first.min(token.span.start);
-            // `-?` must not become the beginning of a comment.
-            out.push(b' ');
-            out.extend(
-                values
-                    .next()
-                    .map_or_else(Vec::new, |value| writer.value(value)),
-            );
-            at = token.span.end;
-        }
-        out.extend_from_slice(&sql[at..]);
-        (out, first)
-    }
-}
-
-/// What was sent before the execution, by the number of its parameter.
-fn long_data(wire: &[u8]) -> Result<BTreeMap<u16, Vec<u8>>, Malformed> {
-    let mut found: BTreeMap<u16, Vec<u8>> = BTreeMap::new();
-    let (mut rest, mut last) = (wire, None);
-    while let Some(header) = Header::peek(rest) {
-        let end = (HEADER_LENGTH + header.length).min(rest.len());
-        let payload = &rest[HEADER_LENGTH..end];
-        match last {
-            // A command of several packets.
-            Some(parameter) => found
-                .entry(parameter)
-                .or_default()
-                .extend_from_slice(payload),
-            None => {
-                let mut reader = vt_wire::Reader::new(payload);
-                reader.u8()?;
-                reader.u32()?;
-                let parameter = reader.u16()?;
-                found
-                    .entry(parameter)
-                    .or_default()
-                    .extend_from_slice(reader.rest());
-                last = Some(parameter);
-            }
-        }
-        if header.length < vt_wire::packet::PAYLOAD_LENGTH_MAX {
-            last = None;
-        }
-        rest = &rest[end..];
-    }
-    Ok(found)
 }

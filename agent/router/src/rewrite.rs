@@ -1,35 +1,57 @@
 //! Rewrites a client's SQL for the servers, sharded or not: applies routing rules, and fills in values that only the
 //! router knows.
 
+mod information_schema;
+mod literal;
+mod moving_tables;
+pub mod parameters;
+
 use vt_planner::catalogue::{Fact, with_facts};
 use vt_sql::{Kind, Traits, ddl::defined_table};
 
-use super::Session;
+pub use self::information_schema::{Detour, INFORMATION_SCHEMA};
+use crate::admission::Admission;
 use crate::analysis::is_query;
 use crate::analysis::prepare::{self, Source};
 use crate::analysis::{Analysis, analyse};
+use crate::backend::Worker;
+use crate::backend::diagnostics::Diagnostics;
 use crate::error::RouterError;
-use crate::state::{Database, Role, SYSTEM_SCHEMAS, Sight};
+use crate::state::{Database, Role, SYSTEM_SCHEMAS, Sight, State};
 use crate::users::Needs;
 
-impl Session {
-    pub(super) fn has_limits(&self, traits: Traits) -> bool {
-        traits.intersects(Traits::DIRECTIVES) || self.state.variables.query_timeout_ms.is_some()
+pub struct Rewriter<'a> {
+    pub worker: &'a Worker,
+    pub state: &'a State,
+    /// Of the last statement, if no single server knows them.
+    pub diagnostics: Option<&'a Diagnostics>,
+}
+
+impl Rewriter<'_> {
+    /// A new text may name other tables, on which the user needs its rights too.
+    fn analyse_rewritten(&self, text: &[u8]) -> Result<Analysis, RouterError> {
+        let analysis = analyse(text, &self.state.lex)?;
+        Admission::new(self.worker, self.state).check_rights(
+            analysis.needs,
+            &analysis.schemas,
+            text,
+        )?;
+        Ok(analysis)
     }
 
     /// False for nearly every statement.
-    pub(super) fn may_restate(&self, traits: Traits) -> bool {
+    pub fn may_restate(&self, traits: Traits) -> bool {
         traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
             || self.may_redirect()
             || self.state.pins.has_table_locks
     }
 
-    pub(super) fn may_redirect(&self) -> bool {
+    fn may_redirect(&self) -> bool {
         self.worker.topology.has_rules() || self.state.database.is_none()
     }
 
     /// The new text, if there is one; `analysis` is then that of the new text.
-    pub(super) fn restate(
+    pub fn restate(
         &self,
         sql: &[u8],
         analysis: &mut Analysis,
@@ -44,7 +66,7 @@ impl Session {
     }
 
     /// `counts`: also what it asks about the statement before it.
-    pub(super) fn fill_facts(
+    pub fn fill_facts(
         &self,
         sql: &[u8],
         analysis: &mut Analysis,
@@ -52,9 +74,7 @@ impl Session {
     ) -> Result<Option<Vec<u8>>, RouterError> {
         let state = &self.state;
         let diagnostics = self
-            .context
             .diagnostics
-            .as_ref()
             .filter(|_| counts && analysis.traits.intersects(Traits::ASKS_BACK));
         if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
             return Ok(None);
@@ -73,7 +93,7 @@ impl Session {
         };
         let text = with_facts(sql, &state.lex, state.modes(), |fact| match fact {
             Fact::ConnectionId | Fact::User | Fact::CurrentUser if reads_server => None,
-            Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.connection_id())),
+            Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.state.process.id)),
             Fact::User => user(&state.process.peer.ip().to_string()),
             Fact::CurrentUser => user("%"),
             fact => Some(format!("CAST({} AS SIGNED)", diagnostics?.count(fact)?)),
@@ -85,7 +105,7 @@ impl Session {
     }
 
     /// A name in the text that a rule may redirect.
-    pub(super) fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
+    pub fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
         if !self.may_redirect() || matches!(self.state.database, Some(Database::Shard { .. })) {
             return None;
         }
@@ -94,7 +114,7 @@ impl Session {
     }
 
     /// The keyspace of a definition that names none, in a session without a database.
-    pub(super) fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
+    pub fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
         let first = &analysis.first;
         if first.kind != Kind::Ddl || first.rest.is_some() || !analysis.schemas.is_empty() {
             return None;
@@ -105,7 +125,7 @@ impl Session {
     }
 
     /// For texts that a server prepares itself, which no rule can reach.
-    pub(super) fn check_unrouted(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
+    pub fn check_unrouted(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
         match self.suspect(sql, named) {
             Some(name) if self.worker.topology.has_rules() => Err(RouterError::Unroutable(name)),
             _ => Ok(()),
@@ -113,7 +133,7 @@ impl Session {
     }
 
     /// Applies the routing rules. The user needs its rights at their targets, too.
-    pub(super) fn redirect(
+    pub fn redirect(
         &self,
         sql: &[u8],
         analysis: &mut Analysis,
@@ -129,13 +149,9 @@ impl Session {
         let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
         if !follows || analysis.first.rest.is_some() {
             // Definitions mean the table as it is named. What touches rows must not reach the old one.
+            let start = analysis.first.span.of(sql).get(..8);
             let touches_rows = analysis.first.rest.is_some()
-                || analysis
-                    .first
-                    .span
-                    .of(sql)
-                    .get(..8)
-                    .is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
+                || start.is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
                 || matches!(kind, Kind::LoadData { .. } | Kind::Handler | Kind::Do)
                 || matches!(kind, Kind::Set(_) if analysis.sight != Sight::Nothing);
             if touches_rows {
@@ -154,9 +170,8 @@ impl Session {
             .apply(sql, &state.lex, state.modes(), own, role.name());
         let text = text.map_err(RouterError::OverShards)?;
         if let Some(text) = &text {
-            *analysis = analyse(text, &state.lex)?;
+            *analysis = self.analyse_rewritten(text)?;
             analysis.is_planned = is_query(&analysis.first.kind);
-            self.check_rights(analysis.needs, &analysis.schemas, text)?;
         }
         Ok(text)
     }

@@ -10,19 +10,20 @@ use vt_proto::wire::{ChangeKeyspace, session_question::What};
 use vt_sql::{Kind, Lexer, Span, Traits, Unsupported, classify, splice::quoted};
 use vt_wire::ServerStatus;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
-use vt_wire::response::{OK_BYTE, OkPacket};
 
+use super::LocalReply;
+use super::processes::Processes;
+use crate::Shared;
+use crate::admission::Admission;
 use crate::backend::diagnostics::Diagnostics;
-use crate::backend::internal::{request, server_error};
-use crate::backend::sink::Sink;
-use crate::backend::{Failure, settle, single};
+use crate::backend::internal::{request, run_once};
+use crate::backend::{Failure, Worker};
 use crate::error::{RouterError, WorkflowError};
+use crate::execute::Executor;
 use crate::rights;
-use crate::session::{End, Session};
-use crate::state::{Database, parse_database};
+use crate::state::{Database, State, parse_database};
 
-pub(in crate::session) const REFUSED: RouterError =
-    RouterError::Unsupported(Unsupported::CreateDatabase);
+pub const REFUSED: RouterError = RouterError::Unsupported(Unsupported::CreateDatabase);
 /// Until this router has heard of what it has had changed.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
 /// MySQL's ER_DB_CREATE_EXISTS.
@@ -31,55 +32,63 @@ const SCHEMA_EXISTS: u16 = 1007;
 const SCHEMA_MISSING: u16 = 1008;
 
 /// Whether the planner refuses a statement that may be answered here.
-pub(in crate::session) fn is_of_database(error: &RouterError) -> bool {
+pub fn is_of_database(error: &RouterError) -> bool {
     [REFUSED, RouterError::Unsupported(Unsupported::DropDatabase)].contains(error)
 }
 
 /// Done, or with what there was nothing to do.
-type Outcome = Result<Option<RouterError>, RouterError>;
+type ChangeResult = Result<Option<RouterError>, RouterError>;
 
-impl Session {
-    pub(in crate::session) async fn change_database(
-        &mut self,
-        sql: &[u8],
-        refusal: RouterError,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let statement = classify(sql, &self.state.lex);
-        // An open transaction would have to end with it.
-        let is_plain = statement.rest.is_none() && !self.state.is_in_transaction();
-        let (outcome, is_lenient) = match statement.kind {
-            Kind::CreateDatabase {
-                name,
-                if_not_exists,
-            } if is_plain => (
-                self.create_keyspace(sql, name, if_not_exists).await,
-                if_not_exists,
-            ),
-            Kind::DropDatabase { name, if_exists }
-                if is_plain && self.behind(sql, name).is_empty() =>
-            {
-                (self.drop_keyspace(&name.name_of(sql)).await, if_exists)
-            }
-            _ => (Err(refusal), false),
-        };
-        let note = match outcome {
-            Ok(None) => return self.reply_ok(sequence).await,
-            Ok(Some(note)) if is_lenient => note,
-            Ok(Some(error)) | Err(error) => return self.reply_error(&error, sequence).await,
-        };
-        self.context
-            .keep_diagnostics(Diagnostics::of_warning("Note", &note));
-        let ok = OkPacket {
-            status: self.state.status,
-            warnings: 1,
-            ..OkPacket::default()
-        };
-        let mut payload = Vec::new();
-        ok.put(&mut payload, OK_BYTE, self.state.capabilities);
-        self.send(&payload, sequence).await
-    }
+/// `refusal` is the answer to the forms that the router does not serve.
+pub async fn answer(
+    executor: &mut Executor<'_>,
+    sql: &[u8],
+    refusal: RouterError,
+) -> Result<LocalReply, RouterError> {
+    let (worker, shared, state) = (executor.worker, executor.shared, &mut *executor.state);
+    let statement = classify(sql, &state.lex);
+    // An open transaction would have to end with it.
+    let is_plain = statement.rest.is_none() && !state.is_in_transaction();
+    let mut editor = KeyspaceEditor {
+        worker,
+        shared,
+        state,
+    };
+    let (outcome, is_lenient) = match statement.kind {
+        Kind::CreateDatabase {
+            name,
+            if_not_exists,
+        } if is_plain => (
+            editor.create_keyspace(sql, name, if_not_exists).await,
+            if_not_exists,
+        ),
+        Kind::DropDatabase { name, if_exists }
+            if is_plain && editor.behind(sql, name).is_empty() =>
+        {
+            (editor.drop_keyspace(&name.name_of(sql)).await, if_exists)
+        }
+        _ => (Err(refusal), false),
+    };
+    let note = match outcome? {
+        None => return Ok(LocalReply::Done),
+        Some(note) if is_lenient => Diagnostics::of_warning("Note", &note),
+        Some(error) => return Err(error),
+    };
+    executor.context.keep_diagnostics(note);
+    Ok(LocalReply::Counted {
+        affected_rows: 0,
+        warnings: 1,
+    })
+}
 
+/// Creates and drops keyspaces for one session.
+struct KeyspaceEditor<'a> {
+    worker: &'a Worker,
+    shared: &'a Shared,
+    state: &'a mut State,
+}
+
+impl KeyspaceEditor<'_> {
     /// The words behind the name, without comments.
     fn behind(&self, sql: &[u8], name: Span) -> Vec<u8> {
         let tokens = Lexer::new(sql, &self.state.lex)
@@ -92,7 +101,10 @@ impl Session {
     fn home(&self, name: &str, refusal: Unsupported) -> Result<ReplicaSetName, RouterError> {
         let home = self.shared.keyspaces_by_sql.clone();
         let home = home.ok_or(RouterError::Unsupported(refusal))?;
-        let user = self.known_user().ok_or(RouterError::Unsupported(refusal))?;
+        let user = self
+            .state
+            .known_user()
+            .ok_or(RouterError::Unsupported(refusal))?;
         let held = user.rights_everywhere();
         match held.ddl || held.admin {
             true => Ok(home),
@@ -100,9 +112,14 @@ impl Session {
         }
     }
 
-    async fn create_keyspace(&mut self, sql: &[u8], span: Span, if_not_exists: bool) -> Outcome {
+    async fn create_keyspace(
+        &mut self,
+        sql: &[u8],
+        span: Span,
+        if_not_exists: bool,
+    ) -> ChangeResult {
         let database = parse_database(&span.name_of(sql)).ok_or(REFUSED)?;
-        if let Err(error) = self.check_entry(&database) {
+        if let Err(error) = Admission::new(self.worker, self.state).check_entry(&database) {
             return Err(if if_not_exists { error } else { REFUSED });
         }
         let name = String::from_utf8_lossy(&span.name_of(sql)).into_owned();
@@ -120,13 +137,8 @@ impl Session {
             _ => match self.behind(sql, span) {
                 options if options.is_empty() => Ok(()),
                 options => {
-                    let alter = [
-                        b"ALTER DATABASE ",
-                        &quoted(name.as_bytes())[..],
-                        b" ",
-                        &options,
-                    ]
-                    .concat();
+                    let quoted = quoted(name.as_bytes());
+                    let alter = [b"ALTER DATABASE ", &quoted[..], b" ", &options].concat();
                     self.at_home(&name, &alter).await
                 }
             },
@@ -138,7 +150,7 @@ impl Session {
     }
 
     /// The rows go first: a keyspace that is made again under this name must be empty.
-    async fn drop_keyspace(&mut self, name: &[u8]) -> Outcome {
+    async fn drop_keyspace(&mut self, name: &[u8]) -> ChangeResult {
         let name = String::from_utf8_lossy(name).into_owned();
         let home = self.home(&name, Unsupported::DropDatabase)?;
         let snapshot = self.worker.topology.load();
@@ -168,7 +180,7 @@ impl Session {
         self.change_keyspace(&name, None).await?;
         if self.state.database_name() == name {
             self.state.database = None;
-            self.listed.process().set_database(None);
+            self.state.process.set_database(None);
             self.state.forget_places();
         }
         Ok(None)
@@ -189,7 +201,8 @@ impl Session {
             keyspace: name.to_owned(),
             replica_set: home.map(ToString::to_string).unwrap_or_default(),
         });
-        let told = self.ask_others(what).await;
+        let (shared, state) = (self.shared, &*self.state);
+        let told = Processes { shared, state }.ask_others(what).await;
         if !told.map_err(|why| failed(why.to_string()))?.is_done {
             return Err(failed(
                 "the leading coordinator runs an older version: upgrade it".to_owned(),
@@ -216,19 +229,8 @@ impl Session {
         request.is_read_only = false;
         request.traits = Traits::IMPLICIT_COMMIT;
         request.schemas = vec![keyspace.to_owned()];
-        let mut answer = Vec::new();
-        let result = single::run(
-            &self.worker,
-            &mut state,
-            &mut Sink::Kept(&mut answer),
-            &mut request,
-        )
-        .await;
-        settle::release(&self.worker, &mut state);
-        match result {
-            Ok(summary) => summary
-                .error
-                .map_or(Ok(()), |code| Err(server_error(&answer, code))),
+        match run_once(self.worker, &mut state, &mut request).await {
+            Ok(_) => Ok(()),
             Err(Failure::Answer(error) | Failure::AnswerAfterPart(error, _)) => Err(error),
             Err(Failure::Client(error)) => Err(RouterError::Keyspace {
                 keyspace: keyspace.to_owned(),

@@ -1,30 +1,102 @@
-//! What workflows mean for a session: its statements wait while their keyspace switches between layouts, its prepared
-//! statements follow the switch, and DDL on tables that are being copied is refused.
+//! What workflows mean for a session: its statements wait while their keyspace switches between layouts, and its
+//! transaction and prepared statements follow the switch.
+
+mod altered;
+mod moves;
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_sql::Traits;
-use vt_sql::ddl::{NameCase, changed_tables, decode};
 use vt_wire::command::Command;
 use vt_wire::error_code::TOO_BIG_SELECT;
-use vt_wire::packet::{join_payload, put_packet};
+use vt_wire::packet::put_packet;
 
-use super::{End, Session};
-use crate::account::renew_account;
+use self::altered::Altered;
+use self::moves::LeftBehind;
 use crate::analysis::{Analysis, analyse};
 use crate::backend::layout::{NO_SUCH_TABLE, has_switched, mentions, replan_for};
-use crate::backend::{Failure, Target};
+use crate::backend::{Failure, Target, Worker};
 use crate::catalog::is_sharded;
 use crate::error::{RouterError, WorkflowError};
 use crate::execute::COM_STMT_PREPARE;
-use crate::state::{Database, Prepared, Role, Written};
+use crate::state::{Database, Prepared, Role, State, Written};
+use crate::transaction::Transaction;
 use crate::users::Needs;
 
 /// For each new attempt of a statement. If its table really does not exist, the error is late by that.
 const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
+/// After so many changes of routing, a held statement stays with its last plan.
+const REPLANS_MAX: u8 = 3;
+/// With the pause before each, about as long as a statement waits for a primary.
+const REPLANS_IN_MOVE_MAX: u8 = 50;
+
+/// What a session knows of the switches that concern it.
+#[derive(Default)]
+pub(super) struct Switches {
+    /// How often the running command was planned again.
+    pub replans: u8,
+    /// The open transaction had used shards that are being moved before this command.
+    used_moving_shards: bool,
+    /// The keyspaces that have switched between layouts during the open transaction.
+    switched: Vec<String>,
+    altered: Vec<Altered>,
+    /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
+    left_behind: Vec<LeftBehind>,
+    /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
+    pub before_switch: Option<Box<Target>>,
+}
+
+impl Switches {
+    /// Whether a [`SwitchFollower`] has anything to do. Every command asks.
+    pub(super) fn has_news(&self, worker: &Worker, state: &State) -> bool {
+        let (topology, account) = (&worker.topology, state.account.as_ref());
+        topology.has_holds()
+            || self.replans > 0
+            || !self.switched.is_empty()
+            || !self.altered.is_empty()
+            || account.is_some_and(|it| !topology.is_current(&it.snapshot))
+            || !self.left_behind.is_empty()
+    }
+
+    pub(super) fn has_replans_left(&self, worker: &Worker) -> bool {
+        self.replans < REPLANS_MAX || self.awaits_reopening(worker)
+    }
+
+    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
+    fn awaits_reopening(&self, worker: &Worker) -> bool {
+        let snapshot = worker.topology.load();
+        self.replans < REPLANS_IN_MOVE_MAX
+            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
+            // There a missing table causes attempts too, and its error must not be that late.
+            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
+    }
+
+    /// Where a statement has to run that uses no table, and asks about one from before a switch.
+    pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
+        let asks_back =
+            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+        self.before_switch.as_deref().filter(|_| asks_back).cloned()
+    }
+}
+
+/// Turns "no such table" into a new attempt if a switch has moved the table.
+pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failure) -> Failure {
+    let Failure::Answer(error) = &failure else {
+        return failure;
+    };
+    // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
+    let is_refusal = matches!(error, RouterError::OverShards(_)) && error.code() != TOO_BIG_SELECT;
+    let code = if is_refusal {
+        NO_SUCH_TABLE
+    } else {
+        error.code()
+    };
+    replan_for(worker, state, code, error.to_string().as_bytes()).map_or(failure, Failure::Answer)
+}
 
 fn is_in(database: Option<&Database>, keyspace: &KeyspaceRoute) -> bool {
     match database {
@@ -43,41 +115,40 @@ fn is_for(statement: &Prepared, keyspace: &KeyspaceRoute) -> bool {
             .any(|it| it == keyspace.name.as_str())
 }
 
-impl Session {
-    /// Whether [`Self::follow_routing`] has anything to do. Every command asks.
-    pub(super) fn has_routing_news(&self) -> bool {
-        let (topology, account) = (&self.worker.topology, self.state.account.as_ref());
-        topology.has_holds()
-            || self.replans > 0
-            || !self.switched.is_empty()
-            || !self.altered.is_empty()
-            || account.is_some_and(|it| !topology.is_current(&it.snapshot))
-    }
+/// Adapts a session to new routing before one of its commands.
+pub(super) struct SwitchFollower<'a> {
+    pub worker: &'a Worker,
+    pub state: &'a mut State,
+    pub transaction: &'a mut Transaction,
+    pub known: &'a mut Switches,
+    pub command: &'a Command<'a>,
+}
 
-    /// Waits for a switch that concerns the command, and takes over the newest routing. False: the command has been refused.
-    pub(super) async fn follow_routing(
-        &mut self,
-        command: &Command<'_>,
-        sequence: u8,
-    ) -> Result<bool, End> {
+impl SwitchFollower<'_> {
+    /// Waits for a switch that concerns the command. An error refuses the command.
+    pub(super) async fn wait(&mut self) -> Result<(), RouterError> {
         if !self.state.is_in_transaction() {
-            self.switched.clear();
-            self.altered.clear();
+            self.known.switched.clear();
+            self.known.altered.clear();
             self.state.uses_moving_shards.set(false);
         }
-        self.end_if_in_the_way(command);
-        let mut outcome = self.check_transaction(command, &self.worker.topology.load());
-        if outcome.is_ok() {
-            outcome = self.wait_for_switch(command).await;
-        }
-        let snapshot =
-            |session: &Self| session.state.account.as_ref().map(|it| it.snapshot.clone());
-        let before = snapshot(self);
-        if let Err(error) = renew_account(&self.worker, &self.shared, &self.client, &mut self.state)
-        {
-            return Err(self.refuse(error, sequence).await);
-        }
-        if let Some((before, now)) = before.zip(snapshot(self)) {
+        self.end_if_in_the_way();
+        self.check_transaction(&self.worker.topology.load())?;
+        self.wait_for_switch().await
+    }
+
+    /// The routing that the session's account is of.
+    pub(super) fn routing(&self) -> Option<Arc<RoutingSnapshot>> {
+        self.state.account.as_ref().map(|it| it.snapshot.clone())
+    }
+
+    /// Takes over what has changed since `before`, even if [`Self::wait`] has refused the command.
+    pub(super) async fn follow(
+        &mut self,
+        before: Option<Arc<RoutingSnapshot>>,
+        waited: Result<(), RouterError>,
+    ) -> Result<(), RouterError> {
+        if let Some((before, now)) = before.zip(self.routing()) {
             for keyspace in now.keyspaces.iter().filter(|it| has_switched(&before, it)) {
                 self.follow_switch(keyspace, &now);
             }
@@ -86,44 +157,17 @@ impl Session {
             }
             self.follow_moves(&before, &now);
             self.note_altered(&before, &now);
-            if outcome.is_ok() {
-                self.check_altered(command, &now).await;
+            if waited.is_ok() {
+                self.check_altered(&now).await;
+                self.check_transaction(&now)?;
             }
-            outcome = outcome.and_then(|()| self.check_transaction(command, &now));
         }
-        let Err(error) = outcome else {
-            return Ok(true);
-        };
-        if let Command::StmtExecute { statement_id, .. } = command {
-            self.forget_long_data(*statement_id);
-        }
-        self.reply_error(&error, sequence).await.map(|()| false)
-    }
-
-    /// Turns "no such table" into a new attempt if a switch has moved the table.
-    pub(super) fn explained_by_switch(&self, failure: Failure) -> Failure {
-        let Failure::Answer(error) = &failure else {
-            return failure;
-        };
-        // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
-        let is_refusal =
-            matches!(error, RouterError::OverShards(_)) && error.code() != TOO_BIG_SELECT;
-        replan_for(
-            &self.worker,
-            &self.state,
-            if is_refusal {
-                NO_SUCH_TABLE
-            } else {
-                error.code()
-            },
-            error.to_string().as_bytes(),
-        )
-        .map_or(failure, Failure::Answer)
+        waited.map(|()| self.leave_old_set())
     }
 
     /// Whether the command may use tables of the keyspace.
-    pub(super) fn concerns(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
-        match command {
+    pub(super) fn concerns(&self, keyspace: &KeyspaceRoute) -> bool {
+        match self.command {
             Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
                 let is_named =
                     is_in(self.state.database.as_ref(), keyspace) || mentions(sql, keyspace);
@@ -140,10 +184,10 @@ impl Session {
     }
 
     /// Narrower than [`Self::concerns`], for decisions that end a transaction.
-    pub(super) fn uses(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
+    pub(super) fn uses(&self, keyspace: &KeyspaceRoute) -> bool {
         let is_elsewhere = !is_in(self.state.database.as_ref(), keyspace)
-            && matches!(command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
-        !is_elsewhere && self.concerns(command, keyspace)
+            && matches!(self.command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
+        !is_elsewhere && self.concerns(keyspace)
     }
 
     /// Not as a part of a longer name, nor in a string, unless that is prepared.
@@ -158,14 +202,9 @@ impl Session {
 
     /// Whether a statement has found its tables gone, and no routing has come since to explain it.
     fn may_lack_news(&self) -> bool {
-        let is_current = |it: &&_| self.worker.topology.is_current(it);
-        let snapshot = self
-            .state
-            .account
-            .as_ref()
-            .map(|it| &it.snapshot)
-            .filter(is_current);
-        self.replans > 0
+        let is_current = |it: &_| self.worker.topology.is_current(it);
+        let snapshot = self.routing().filter(is_current);
+        self.known.replans > 0
             && snapshot.is_some_and(|it| {
                 it.keyspaces.iter().any(|it| {
                     it.has_two_layouts() || it.moving().is_some() && !it.is_handing_over()
@@ -175,11 +214,11 @@ impl Session {
 
     /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already. One on
     /// a replica waits: it blocks no switch, and could otherwise read the new tables before the router knows of them.
-    async fn wait_for_switch(&mut self, command: &Command<'_>) -> Result<(), RouterError> {
+    async fn wait_for_switch(&mut self) -> Result<(), RouterError> {
         if self.state.is_in_transaction()
-            && self.replans == 0
+            && self.known.replans == 0
             && !self.is_at_replica()
-            && !self.races_switch(command)
+            && !self.races_switch()
         {
             return Ok(());
         }
@@ -191,8 +230,9 @@ impl Session {
         let outcome = loop {
             let snapshot = self.worker.topology.load();
             let Some(held) = snapshot.keyspaces.iter().find(|it| {
-                (it.is_held() || self.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
-                    && self.concerns(command, it)
+                (it.is_held()
+                    || self.known.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
+                    && self.concerns(it)
             }) else {
                 break Ok(());
             };
@@ -223,13 +263,6 @@ impl Session {
                 .inc_by(since.elapsed().as_secs_f64());
         }
         outcome
-    }
-
-    /// Where a statement has to run that uses no table, and asks about one from before a switch.
-    pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
-        let asks_back =
-            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
-        self.before_switch.as_deref().filter(|_| asks_back).cloned()
     }
 
     fn is_at_replica(&self) -> bool {
@@ -264,21 +297,16 @@ impl Session {
     /// Whether a statement runs over shards was decided when it was prepared.
     fn follow_switch(&mut self, keyspace: &KeyspaceRoute, snapshot: &RoutingSnapshot) {
         if self.state.is_in_transaction() {
-            self.switched.push(keyspace.name.to_string());
+            self.known.switched.push(keyspace.name.to_string());
         }
-        self.before_switch = self.state.lease_target().map(Box::new);
+        self.known.before_switch = self.state.lease_target().map(Box::new);
         self.state.forget_places();
-        for statement in self
-            .state
-            .statements
-            .values_mut()
-            .filter(|it| is_for(it, keyspace))
-        {
+        let statements = self.state.statements.values_mut();
+        for statement in statements.filter(|it| is_for(it, keyspace)) {
             let mut others = snapshot.keyspaces.iter().filter(|it| is_for(statement, it));
             if others.any(|it| is_sharded(it)) {
-                let text = &join_payload(&statement.prepare_wire)[1..];
                 if statement.over_shards.is_none() && statement.ends_transaction.is_none() {
-                    statement.over_shards = Some(Rc::from(text));
+                    statement.over_shards = Some(Rc::from(statement.text()));
                 }
             } else if let Some(text) = statement.over_shards.take() {
                 let mut wire = Vec::new();
@@ -289,64 +317,14 @@ impl Session {
     }
 
     /// A transaction from before a switch must not read the new tables: its snapshot may lack the last copied rows.
-    fn check_transaction(
-        &mut self,
-        command: &Command<'_>,
-        now: &RoutingSnapshot,
-    ) -> Result<(), RouterError> {
-        let mut switched = self.switched.iter().filter_map(|it| now.keyspace(it));
-        let Some(keyspace) =
-            switched.find(|it| self.uses(command, it) || self.may_reach(command, it))
-        else {
+    fn check_transaction(&mut self, now: &RoutingSnapshot) -> Result<(), RouterError> {
+        let mut switched = self.known.switched.iter().filter_map(|it| now.keyspace(it));
+        let Some(keyspace) = switched.find(|it| self.uses(it) || self.may_reach(it)) else {
             return Ok(());
         };
-        self.switched.clear();
+        self.known.switched.clear();
         self.transaction
-            .roll_back_with_error(&self.worker, &mut self.state);
+            .roll_back_with_error(self.worker, self.state);
         Err(WorkflowError::SwitchedInTransaction(keyspace.name.to_string()).into())
-    }
-
-    /// Refuses DDL that would stop a workflow. It ignores the case of names, because the servers may.
-    pub(super) fn check_workflows(
-        &self,
-        schemas: &[String],
-        sql: &[u8],
-    ) -> Result<(), RouterError> {
-        let snapshot = self.worker.topology.load();
-        let own = self.state.database_name();
-        let named = schemas.iter().map(String::as_str).chain([own]);
-        let named = named.filter_map(|it| snapshot.keyspace(it));
-        let busy = Vec::from_iter(named.filter(|it| !it.workflows.is_empty()));
-        if busy.is_empty() {
-            return Ok(());
-        }
-        let decoded = decode(sql, &self.state.charset());
-        let (sql, case) = (decoded.as_bytes(), NameCase::Insensitive);
-        let options = self.state.lex.for_utf8();
-        for statement in vt_sql::statements(sql, &options) {
-            if !matches!(statement.kind, vt_sql::Kind::Ddl)
-                || statement.traits.contains(vt_sql::Traits::TEMPORARY_TABLE)
-            {
-                continue;
-            }
-            let changed = changed_tables(statement.span.of(sql), &options);
-            for keyspace in &busy {
-                let mut tables = changed
-                    .iter()
-                    .filter(|(schema, _)| {
-                        case.same(schema.as_deref().unwrap_or(own), keyspace.name.as_str())
-                    })
-                    .peekable();
-                let is_concerned = changed.is_empty() || tables.peek().is_some();
-                let is_hit = |table: &str| {
-                    table.is_empty() && is_concerned
-                        || tables.clone().any(|it| case.may_mean(&it.1, table))
-                };
-                if let Some(workflow) = keyspace.workflows.iter().find(|it| is_hit(&it.table)) {
-                    return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
-                }
-            }
-        }
-        Ok(())
     }
 }

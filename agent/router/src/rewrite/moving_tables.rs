@@ -4,40 +4,18 @@ use vt_proto::moves::{PARKED_PREFIX, parked_name};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_sql::ddl::{NameCase, Words};
 use vt_sql::splice::{Splices, qualified, quoted};
-use vt_sql::{
-    Kind, LexOptions, Lexer, Show, Span, Traits, cursor::Cursor, string_value, value::string,
-};
+use vt_sql::{Kind, LexOptions, Show, Span, cursor::Cursor, string_value, value::string};
 use vt_vschema::TableName;
 
-use super::Session;
-use crate::analysis::{Analysis, analyse};
-use crate::backend::layout::NO_SUCH_TABLE;
+use super::Rewriter;
+use crate::analysis::Analysis;
 use crate::catalog::is_sharded;
-use crate::error::{RouterError, WorkflowError};
+use crate::error::RouterError;
 
 /// The tables that move from or to this keyspace, each with the number of its switches.
 fn moving_tables(keyspace: &KeyspaceRoute) -> impl Iterator<Item = (&str, u32)> {
     let all = keyspace.workflows.iter();
     all.filter_map(|it| Some((it.table.as_str(), it.table_switches?)))
-}
-
-/// A dump would save the rows of such a table as if they were current.
-pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), RouterError> {
-    let names = Lexer::new(sql, options).filter(|it| it.kind.is_name());
-    match names
-        .map(|it| it.span.name_of(sql))
-        .find(|it| it.starts_with(PARKED_PREFIX.as_bytes()))
-    {
-        None => Ok(()),
-        Some(name) => Err(RouterError::of_server(
-            NO_SUCH_TABLE,
-            b"42S02",
-            format!(
-                "vitrail: table {:.64} is a move's unused copy, and its rows are not current; leave it out, or finish the move: see `vtctl workflow list`",
-                String::from_utf8_lossy(&name)
-            ),
-        )),
-    }
 }
 
 /// SHOW TABLES as a query. The parked copies of `moved` are listed under their own names, and others are left out.
@@ -105,49 +83,7 @@ fn locking(
     has_moved.then(|| splices.apply(words.sql).bytes)
 }
 
-impl Session {
-    /// Refuses the names of parked tables, and new views and programs on tables that move between keyspaces.
-    pub(super) fn check_moving_tables(
-        &self,
-        named: &[String],
-        sql: &[u8],
-    ) -> Result<(), RouterError> {
-        let (snapshot, options) = (self.worker.topology.load(), &self.state.lex);
-        let keyspaces = named
-            .iter()
-            .map(String::as_str)
-            .chain([self.state.database_name()]);
-        let workflows = keyspaces
-            .filter_map(|it| snapshot.keyspace(it))
-            .flat_map(|it| &it.workflows);
-        let mut moves = workflows
-            .filter(|it| it.table_switches.is_some() || !it.moving_schemas.is_empty())
-            .peekable();
-        if moves.peek().is_none() {
-            return Ok(());
-        }
-        check_unparked(sql, options)?;
-        let is_definition = |it: &vt_sql::Statement| {
-            it.kind == Kind::Ddl && !it.traits.contains(Traits::TEMPORARY_TABLE)
-        };
-        for statement in vt_sql::statements(sql, options).filter(is_definition) {
-            let items = Cursor::new(sql, 0, options).filter(|it| statement.span.contains(it.span));
-            let items = Vec::from_iter(items);
-            let words = Words { sql, items: &items };
-            let refers = !words.is(0, "DROP")
-                && (0..items.len())
-                    .any(|at| words.is_any(at, "VIEW TRIGGER PROCEDURE FUNCTION EVENT"));
-            let names = |table: &str| {
-                !table.is_empty()
-                    && (0..items.len()).any(|at| words.lowercase(at) == table.to_lowercase())
-            };
-            if let Some(workflow) = moves.clone().find(|it| refers && names(&it.table)) {
-                return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
-            }
-        }
-        Ok(())
-    }
-
+impl Rewriter<'_> {
     /// The other keyspace, if this table is moving and its copy there is in use.
     fn other_home(
         &self,
@@ -184,11 +120,8 @@ impl Session {
         {
             return Ok(None);
         }
-        let (snapshot, options, own) = (
-            self.worker.topology.load(),
-            &self.state.lex,
-            self.state.database_name(),
-        );
+        let snapshot = self.worker.topology.load();
+        let (options, own) = (&self.state.lex, self.state.database_name());
         let items = Vec::from_iter(Cursor::new(sql, 0, options).of_one_statement());
         let words = Words { sql, items: &items };
         let text = match kind {
@@ -210,19 +143,18 @@ impl Session {
             }
         };
         if let Some(text) = &text {
-            *analysis = analyse(text, options)?;
-            self.check_rights(analysis.needs, &analysis.schemas, text)?;
+            *analysis = self.analyse_rewritten(text)?;
         }
         Ok(text)
     }
 
     /// A keyspace that leads UNLOCK TABLES to the session's locks, if they are not where its own keyspace is.
     fn keyspace_at_locks(&self, snapshot: &RoutingSnapshot) -> Option<String> {
-        let lease = self
-            .state
+        let state = self.state;
+        let lease = state
             .lease
             .as_ref()
-            .filter(|_| self.state.pins.has_table_locks)?;
+            .filter(|_| state.pins.has_table_locks)?;
         let is_there = |keyspace: &KeyspaceRoute| {
             keyspace
                 .shards

@@ -8,48 +8,40 @@ use vt_proto::wire::session_question::What;
 use vt_proto::wire::{
     EndSession, FindSession, ListSessions, SessionAnswers, SessionQuestion, SessionRow,
 };
-use vt_wire::result_set::{Column, TextResult};
+use vt_wire::result_set::Column;
 
+use super::LocalReply;
+use crate::Shared;
 use crate::elsewhere::Unasked;
 use crate::error::RouterError;
 use crate::observe::other_routers;
 use crate::observe::processlist::{Activity, Kill, Process};
-use crate::session::{End, Session};
+use crate::state::State;
 
-impl Session {
-    pub(in crate::session) async fn kill_by_text(
-        &mut self,
-        kill: vt_sql::Kill,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let Some(id) = kill.id else {
-            return self
-                .reply_error(&RouterError::KillExpression, sequence)
-                .await;
-        };
+/// The sessions of all routers, as one session may see them.
+#[derive(Clone, Copy)]
+pub struct Processes<'a> {
+    pub shared: &'a Shared,
+    pub state: &'a State,
+}
+
+impl Processes<'_> {
+    pub async fn kill_by_text(self, kill: vt_sql::Kill) -> Result<LocalReply, RouterError> {
         let what = match kill.connection {
             true => Kill::Connection,
             false => Kill::Query,
         };
-        self.kill(what, id, sequence).await
+        let id = kill.id.ok_or(RouterError::KillExpression)?;
+        self.kill(what, id).await
     }
 
     /// Ends what another session of the same user runs, or that session, at whichever router it is.
-    pub(in crate::session) async fn kill(
-        &mut self,
-        what: Kill,
-        id: u64,
-        sequence: u8,
-    ) -> Result<(), End> {
-        let outcome = match self.kill_here(what, id) {
-            // Boxed: it is seldom, and idle sessions would keep the room for it.
-            Err(RouterError::KillUnknown(_)) => Box::pin(self.kill_elsewhere(what, id)).await,
-            outcome => outcome,
-        };
-        match outcome {
-            Ok(()) => self.reply_ok(sequence).await,
-            Err(error) => self.reply_error(&error, sequence).await,
+    pub async fn kill(self, what: Kill, id: u64) -> Result<LocalReply, RouterError> {
+        match self.kill_here(what, id) {
+            Err(RouterError::KillUnknown(_)) => self.kill_elsewhere(what, id).await?,
+            outcome => outcome?,
         }
+        Ok(LocalReply::Done)
     }
 
     fn kill_here(&self, what: Kill, id: u64) -> Result<(), RouterError> {
@@ -61,7 +53,7 @@ impl Session {
             Some(process) if !self.may_see(&process) => Err(RouterError::KillDenied(id)),
             Some(process) => {
                 process.kill(what);
-                match process.id == self.connection_id() {
+                match process.id == self.state.process.id {
                     true => Err(RouterError::Interrupted),
                     false => Ok(()),
                 }
@@ -89,17 +81,14 @@ impl Session {
         other_routers::holder(id, &told.map_err(unsure)?).map(|_| ())
     }
 
-    pub(in crate::session) async fn ask_others(
-        &self,
-        what: What,
-    ) -> Result<SessionAnswers, Unasked> {
+    pub async fn ask_others(&self, what: What) -> Result<SessionAnswers, Unasked> {
         let Some(elsewhere) = &self.shared.elsewhere else {
             return Ok(SessionAnswers::default());
         };
         let question = SessionQuestion {
             id: 0,
             user: self.state.user.clone(),
-            is_administrator: self.is_administrator(),
+            is_administrator: self.state.is_administrator(),
             what: Some(what),
         };
         elsewhere.ask(question).await
@@ -107,42 +96,34 @@ impl Session {
 
     /// Its own sessions, or as an administrator all of them.
     fn may_see(&self, process: &Process) -> bool {
-        self.is_administrator() || process.is_of(&self.state.user)
+        self.state.is_administrator() || process.is_of(&self.state.user)
     }
 
     /// The user's sessions at all routers, for an administrator all sessions.
-    pub(in crate::session) async fn show_processlist(
-        &mut self,
-        full: bool,
-        sequence: u8,
-    ) -> Result<(), End> {
+    pub async fn show_processlist(self, full: bool) -> LocalReply {
         let processes = self.shared.processlist.all();
         let seen = processes.iter().filter(|process| self.may_see(process));
         let mut sessions: Vec<_> = seen
             .map(|process| other_routers::row(process, full))
             .collect();
-        // Boxed: it is seldom, and idle sessions would keep the room for it.
-        let others = Box::pin(self.ask_others(What::List(ListSessions { full }))).await;
+        let others = self.ask_others(What::List(ListSessions { full })).await;
         sessions.extend(rows_of_others(others));
         let rows = sessions.into_iter().map(row).collect();
-        let result = TextResult {
-            columns: vec![
-                Column::number(b"Id"),
-                Column::text(b"User"),
-                Column::text(b"Host"),
-                Column::text(b"db"),
-                Column::text(b"Command"),
-                Column::number(b"Time"),
-                Column::text(b"State"),
-                Column::text(b"Info"),
-            ],
-            rows,
-        };
-        self.reply_result(&result, sequence).await
+        let columns = vec![
+            Column::number(b"Id"),
+            Column::text(b"User"),
+            Column::text(b"Host"),
+            Column::text(b"db"),
+            Column::text(b"Command"),
+            Column::number(b"Time"),
+            Column::text(b"State"),
+            Column::text(b"Info"),
+        ];
+        LocalReply::rows(columns, rows)
     }
 
     /// The user's sessions, for an administrator all, with what each holds: longest open transaction first.
-    pub(in crate::session) async fn show_sessions(&mut self, sequence: u8) -> Result<(), End> {
+    pub fn show_sessions(self) -> LocalReply {
         let processes = self.shared.processlist.all();
         let mut sessions: Vec<_> = processes
             .iter()
@@ -157,28 +138,25 @@ impl Session {
             .into_iter()
             .map(|(process, activity)| held_row(process, activity))
             .collect();
-        let result = TextResult {
-            columns: vec![
-                Column::number(b"Id"),
-                Column::text(b"User"),
-                Column::text(b"Host"),
-                Column::text(b"db"),
-                Column::text(b"Command"),
-                Column::number(b"Time_ms"),
-                Column::text(b"State"),
-                Column::number(b"Transaction_ms"),
-                Column::text(b"Kept_for"),
-                Column::number(b"Connected_s"),
-                Column::text(b"Info"),
-            ],
-            rows,
-        };
-        self.reply_result(&result, sequence).await
+        let columns = vec![
+            Column::number(b"Id"),
+            Column::text(b"User"),
+            Column::text(b"Host"),
+            Column::text(b"db"),
+            Column::text(b"Command"),
+            Column::number(b"Time_ms"),
+            Column::text(b"State"),
+            Column::number(b"Transaction_ms"),
+            Column::text(b"Kept_for"),
+            Column::number(b"Connected_s"),
+            Column::text(b"Info"),
+        ];
+        LocalReply::rows(columns, rows)
     }
 
     /// What the user's sessions ran at this router since it started, for an administrator all sessions, the most costly first.
-    pub(in crate::session) async fn show_queries(&mut self, sequence: u8) -> Result<(), End> {
-        let own = (!self.is_administrator()).then_some(self.state.user.as_str());
+    pub fn show_queries(self) -> LocalReply {
+        let own = (!self.state.is_administrator()).then_some(self.state.user.as_str());
         let digests = self.shared.digests.of_user(own);
         let number = |number: u128| Some(number.to_string().into_bytes());
         let rows = digests
@@ -222,8 +200,7 @@ impl Session {
         let mut columns = texts.map(|name| Column::text(name.as_bytes())).to_vec();
         columns.extend(numbers);
         columns.push(Column::text(b"Advice"));
-        self.reply_result(&TextResult { columns, rows }, sequence)
-            .await
+        LocalReply::rows(columns, rows)
     }
 }
 

@@ -1,13 +1,15 @@
 //! Keeps a transaction that was open at the switch of an online schema change from reading that table. In its
 //! snapshot, the copy may lack the last changes. It can go on with other tables.
 
+use std::borrow::Cow;
+
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::ddl::{NameCase, decode};
 use vt_sql::{Lexer, unquote};
 use vt_wire::command::Command;
-use vt_wire::packet::join_payload;
 
-use super::Session;
+use super::SwitchFollower;
+use crate::backend::own_account::OwnAccount;
 use crate::definitions::Inspector;
 
 /// A table that has switched during the open transaction.
@@ -20,63 +22,53 @@ pub(super) struct Altered {
     has_users: Option<bool>,
 }
 
-impl Session {
+impl SwitchFollower<'_> {
     pub(super) fn note_altered(&mut self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
         if self.state.is_in_transaction() {
-            let tables = self
-                .worker
-                .topology
-                .alters()
-                .between(before, now)
-                .into_iter();
-            self.altered.extend(tables.map(|(keyspace, table)| Altered {
-                keyspace,
-                table,
-                has_users: None,
-            }));
+            for (keyspace, table) in self.worker.topology.alters().between(before, now) {
+                self.known.altered.push(Altered {
+                    keyspace,
+                    table,
+                    has_users: None,
+                });
+            }
         }
     }
 
     /// Marks the keyspace as switched if the command may use such a table, which ends the transaction.
-    pub(super) async fn check_altered(&mut self, command: &Command<'_>, now: &RoutingSnapshot) {
-        let mut all = std::mem::take(&mut self.altered);
+    pub(super) async fn check_altered(&mut self, now: &RoutingSnapshot) {
+        let mut all = std::mem::take(&mut self.known.altered);
         for it in &mut all {
-            if !now
-                .keyspace(&it.keyspace)
-                .is_some_and(|it| self.uses(command, it))
-            {
+            if !now.keyspace(&it.keyspace).is_some_and(|it| self.uses(it)) {
                 continue;
             }
-            let is_named = it.table.is_empty() || self.names_table(command, &it.table);
+            let is_named = it.table.is_empty() || self.names_table(&it.table);
             if !is_named && it.has_users.is_none() {
-                let executor = self.executor();
-                if let Ok(inspector) = Inspector::new(executor.own_account(), &it.keyspace) {
+                let account = OwnAccount::of(self.worker, self.state);
+                if let Ok(inspector) = Inspector::new(account, &it.keyspace) {
                     it.has_users = inspector.has_stored_users(&it.table).await.ok();
                 }
             }
             if is_named || it.has_users != Some(false) {
-                self.switched.push(it.keyspace.clone());
+                self.known.switched.push(it.keyspace.clone());
             }
         }
-        self.altered = all;
+        self.known.altered = all;
     }
 
     /// Whether the command could reach a table after its switch, and before the router hears of that.
-    pub(super) fn races_switch(&self, command: &Command<'_>) -> bool {
+    pub(super) fn races_switch(&self) -> bool {
         let imminent = self.worker.topology.alters().imminent();
-        imminent.iter().any(|it| self.names_table(command, &it.1))
+        imminent.iter().any(|it| self.names_table(&it.1))
     }
 
     /// A column of that name counts too, and so does EXECUTE, whose text only the server has.
-    fn names_table(&self, command: &Command<'_>, table: &str) -> bool {
-        let sql = match command {
-            Command::Query(sql) => sql.to_vec(),
+    fn names_table(&self, table: &str) -> bool {
+        let sql = match self.command {
+            Command::Query(sql) => Cow::Borrowed(*sql),
             Command::StmtExecute { statement_id, .. } => {
                 match self.state.statements.get(statement_id) {
-                    Some(it) => it.over_shards.as_deref().map_or_else(
-                        || join_payload(&it.prepare_wire)[1..].to_vec(),
-                        <[u8]>::to_vec,
-                    ),
+                    Some(it) => it.text(),
                     None => return false,
                 }
             }

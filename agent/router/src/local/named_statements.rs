@@ -5,13 +5,13 @@ use vt_interpreter::values_of;
 use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, LexOptions, Lexer, TokenKind};
 
-use super::{End, Incoming, Session};
+use super::alter::watches_alter;
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::{Analysis, analyse};
 use crate::backend::Failure;
+use crate::backend::user_variable::read_variable;
 use crate::error::RouterError;
-use crate::execute::Describer;
-use crate::execute::ServerStatement;
+use crate::execute::{Describer, Executor};
 use crate::state::NamedStatement;
 
 /// The names and texts that one session may keep, in bytes.
@@ -19,21 +19,15 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 /// What a statement counts for at least, so that their number is bounded too.
 const STATEMENT_BYTES_MIN: usize = 1 << 10;
 
-enum Outcome {
+pub enum NamedAction {
     /// It is for a server, as in an unsharded keyspace.
-    NotMine,
+    Forward,
     Done,
     Run(Vec<u8>),
 }
 
 fn server_error(code: u16, message: String) -> Failure {
-    let sql_state = *b"HY000";
-    RouterError::OfServer {
-        code,
-        sql_state,
-        message,
-    }
-    .into()
+    RouterError::of_server(code, b"HY000", message).into()
 }
 
 /// Whether a number after this text might be read as the position of a column in ORDER BY or GROUP BY.
@@ -47,51 +41,35 @@ fn is_sort_key(before: &[u8], options: &LexOptions) -> bool {
     is_in_list && starts_item
 }
 
-impl Session {
-    /// Returns whether the client has got its answer. The text is the last `length` bytes of the payload.
-    pub(super) async fn named_statement(
-        &mut self,
-        incoming: &mut Incoming,
-        length: usize,
-        analysis: &Analysis,
-    ) -> Result<bool, End> {
-        let (payload, sequence) = (incoming.payload(), incoming.reply_sequence);
-        match self
-            .outcome(&payload[payload.len() - length..], analysis)
-            .await
-        {
-            Ok(Outcome::NotMine) => return Ok(false),
-            Ok(Outcome::Done) => self.reply_ok(sequence).await?,
-            Ok(Outcome::Run(text)) => {
-                incoming.replace_text(length, &text);
-                Box::pin(self.query(incoming, text.len())).await?;
-            }
-            Err(failure) => self.answer_failure(failure, sequence).await?,
-        }
-        Ok(true)
-    }
+pub struct NamedStatements<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+}
 
-    async fn outcome(&mut self, sql: &[u8], analysis: &Analysis) -> Result<Outcome, Failure> {
+impl NamedStatements<'_, '_> {
+    pub async fn handle(
+        &mut self,
+        sql: &[u8],
+        analysis: &Analysis,
+    ) -> Result<NamedAction, Failure> {
         let (Kind::Prepare { name } | Kind::Execute { name } | Kind::Deallocate { name }) =
             analysis.first.kind
         else {
-            return Ok(Outcome::NotMine);
+            return Ok(NamedAction::Forward);
         };
         let key = name.name_of(sql).to_ascii_lowercase();
+        let known = &mut self.executor.state.named_statements;
         let verb = match analysis.first.kind {
             Kind::Prepare { .. } => return self.prepare_named(key, sql, analysis).await,
-            Kind::Execute { .. } if self.state.named_statements.contains_key(&key) => {
-                return self
-                    .bind_named(&key, &sql[name.end..])
-                    .await
-                    .map(Outcome::Run);
+            Kind::Execute { .. } if known.contains_key(&key) => {
+                let bound = self.bind_named(&key, &sql[name.end..]).await?;
+                return Ok(NamedAction::Run(bound));
             }
             Kind::Execute { .. } => "EXECUTE",
-            _ if self.state.named_statements.remove(&key).is_some() => return Ok(Outcome::Done),
+            _ if known.remove(&key).is_some() => return Ok(NamedAction::Done),
             _ => "DEALLOCATE PREPARE",
         };
-        if self.catalog_for(analysis).is_none() {
-            return Ok(Outcome::NotMine);
+        if self.executor.catalog_for(analysis).is_none() {
+            return Ok(NamedAction::Forward);
         }
         let name = String::from_utf8_lossy(&key);
         Err(server_error(
@@ -105,28 +83,28 @@ impl Session {
         name: Vec<u8>,
         sql: &[u8],
         analysis: &Analysis,
-    ) -> Result<Outcome, Failure> {
-        self.state.named_statements.remove(&name);
-        let text = match source(&analysis.first, sql, &self.state.lex) {
+    ) -> Result<NamedAction, Failure> {
+        self.executor.state.named_statements.remove(&name);
+        let text = match source(&analysis.first, sql, &self.executor.state.lex) {
             Some(Source::Text(text)) => text.into_owned(),
-            Some(Source::Variable(variable)) => self.variable(variable).await?,
-            None => return Ok(Outcome::NotMine),
+            Some(Source::Variable(variable)) => {
+                read_variable(self.executor.state, variable).await?
+            }
+            None => return Ok(NamedAction::Forward),
         };
-        let inner = analyse(&text, &self.state.lex)?;
+        let inner = analyse(&text, &self.executor.state.lex)?;
         let catalog = self
+            .executor
             .catalog_for(&inner)
-            .or_else(|| self.catalog_for(analysis));
-        let is_watched = inner.first.kind == Kind::Ddl && self.watches_alter(&text);
+            .or_else(|| self.executor.catalog_for(analysis));
+        let is_watched = inner.first.kind == Kind::Ddl
+            && watches_alter(self.executor.worker, self.executor.state, &text);
         if catalog.is_none() && !is_watched {
-            return Ok(Outcome::NotMine);
+            return Ok(NamedAction::Forward);
         }
         let bytes = |name: &[u8], sql: &[u8]| STATEMENT_BYTES_MIN.max(name.len() + sql.len());
-        let kept: usize = self
-            .state
-            .named_statements
-            .iter()
-            .map(|(name, it)| bytes(name, &it.sql))
-            .sum();
+        let all = self.executor.state.named_statements.iter();
+        let kept: usize = all.map(|(name, it)| bytes(name, &it.sql)).sum();
         if kept + bytes(&name, &text) > KEPT_BYTES_MAX {
             let what = format!(
                 "more than {} MiB of statements from PREPARE in one session; DEALLOCATE some",
@@ -137,34 +115,27 @@ impl Session {
         // A shard finds the mistakes that a server would find now.
         let mut shaped = None;
         if let Some(mut catalog) = catalog {
-            self.context.names = catalog.names();
-            shaped = Box::pin(
-                Describer {
-                    executor: &mut self.executor(),
-                }
-                .shape(&mut catalog, &inner, &text),
-            )
-            .await?;
+            self.executor.context.names = catalog.names();
+            let mut describer = Describer {
+                executor: self.executor,
+            };
+            shaped = Box::pin(describer.shape(&mut catalog, &inner, &text)).await?;
         }
-        let (target, sql) = (self.state.lease_target(), text.clone());
-        self.executor()
-            .prepare_only(&shaped.unwrap_or(ServerStatement { target, sql }))
-            .await?;
-        let database = self.state.database_name().to_owned();
-        self.state.named_statements.insert(
-            name,
-            NamedStatement {
-                database,
-                sql: text,
-            },
-        );
-        Ok(Outcome::Done)
+        let statement = shaped.unwrap_or_else(|| self.executor.here(&text[..]));
+        self.executor.prepare_only(&statement).await?;
+        let (state, sql) = (&mut *self.executor.state, text);
+        let database = state.database_name().to_owned();
+        state
+            .named_statements
+            .insert(name, NamedStatement { database, sql });
+        Ok(NamedAction::Done)
     }
 
     /// The statement with the values of the variables in `using` for its `?`.
     async fn bind_named(&mut self, name: &[u8], using: &[u8]) -> Result<Vec<u8>, Failure> {
-        let (options, statement) = (self.state.lex, &self.state.named_statements[name]);
-        if statement.database != self.state.database_name() {
+        let state = &*self.executor.state;
+        let (options, statement) = (state.lex, &state.named_statements[name]);
+        if statement.database != state.database_name() {
             return Err(Refusal::Construct(
                 "EXECUTE in a different database than its PREPARE; prepare it again".to_owned(),
             )
@@ -192,8 +163,8 @@ impl Session {
             return Ok(sql);
         }
         let variables: Vec<&[u8]> = variables.iter().map(|it| it.of(using)).collect();
-        let bytes_max = self.shared.packet_length_max;
-        let values = values_of(&mut self.executor(), &variables, bytes_max).await?;
+        let bytes_max = self.executor.shared.packet_length_max;
+        let values = values_of(self.executor, &variables, bytes_max).await?;
         let (mut bound, mut at) = (Vec::new(), 0);
         for (place, value) in places.iter().zip(values) {
             let (head, tail): (&[u8], &[u8]) = match is_sort_key(&sql[..place.start], &options) {

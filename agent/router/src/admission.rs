@@ -1,39 +1,75 @@
-//! Checks the user's rights before a statement is sent, and answers SHOW GRANTS. The rules are in `router::rights`.
+//! Decides whether a session may send a statement: by its user's rights and limits, and by the workflows under way.
+//! The rules for rights are in `rights`.
 
-use std::sync::Arc;
+mod workflows;
+
 use std::time::Instant;
 
 use vt_proto::atomic_commit::SCHEMA;
-use vt_sql::{Kind, classify, ddl::decode};
-use vt_wire::result_set::{Column, TextResult};
+use vt_sql::{Kind, Statement, Traits, classify, ddl::decode, statements};
 
-use super::{End, Session};
-use crate::analysis::is_query;
+use self::workflows::check_unparked;
+use crate::analysis::{Analysis, is_query};
+use crate::backend::Worker;
 use crate::backend::route::find_replica_set;
 use crate::error::{CommitError, RouterError};
-use crate::rights::{self, tables};
-use crate::state::Database;
+use crate::rights::{self, tables, xa::has_reserved_format};
+use crate::state::{Database, Role, State};
 use crate::users::{Known, Needs};
 
-impl Session {
-    pub(super) fn known_user(&self) -> Option<&Arc<Known>> {
-        self.state.account.as_ref().map(|account| &account.user)
+#[derive(Clone, Copy)]
+pub struct Admission<'a> {
+    worker: &'a Worker,
+    state: &'a State,
+}
+
+impl<'a> Admission<'a> {
+    #[must_use]
+    pub fn new(worker: &'a Worker, state: &'a State) -> Self {
+        Self { worker, state }
     }
 
-    /// Whether the user may see and end what others run.
-    pub(super) fn is_administrator(&self) -> bool {
-        self.known_user()
-            .is_some_and(|user| user.rights_everywhere().admin)
+    /// All checks of a COM_QUERY.
+    pub fn check_query(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
+        self.check_rights(analysis.needs, &analysis.schemas, sql)?;
+        if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {
+            self.check_workflows(&analysis.schemas, sql)?;
+        }
+        if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
+            // Dumps send these, perhaps to a router that has never heard of the move.
+            check_unparked(sql, &self.state.lex)?;
+        }
+        self.check_shard(&analysis.first.kind)?;
+        match analysis.traits.intersects(Traits::OF_XA) {
+            true => self.check_xa(analysis, sql),
+            false => Ok(()),
+        }
+    }
+
+    fn check_xa(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
+        let lex = &self.state.lex;
+        if has_reserved_format(sql, lex) {
+            return Err(CommitError::ReservedFormat.into());
+        }
+        // A text with an upload is sent as a whole, so the owner could not be checked.
+        let ends = |it: Statement| it.kind == Kind::Xa && it.traits.contains(Traits::XA_OVER);
+        if analysis.uploads && !self.state.is_administrator() && statements(sql, lex).any(ends) {
+            return Err(CommitError::XaBesideUpload.into());
+        }
+        match matches!(self.state.role(), Role::Replica | Role::Rdonly) {
+            true => Err(RouterError::XaOnReplica),
+            false => Ok(()),
+        }
     }
 
     /// Whether the user may run a text that needs this and names these keyspaces.
-    pub(super) fn check_rights(
+    pub fn check_rights(
         &self,
         needs: Needs,
         named: &[String],
         text: &[u8],
     ) -> Result<(), RouterError> {
-        let Some(user) = self.known_user() else {
+        let Some(user) = self.state.known_user() else {
             return Err(RouterError::UserDropped(self.state.user.clone()));
         };
         // Accounts have privileges there for atomic commits, which are for the router's statements alone.
@@ -129,7 +165,7 @@ impl Session {
     }
 
     /// A row that is put into one shard by name may lie where its keyspace never looks for it.
-    pub(super) fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
+    pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
         let is_there =
             matches!(&self.state.database, Some(Database::Shard { range, .. }) if !range.is_full());
         let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
@@ -143,7 +179,7 @@ impl Session {
     }
 
     /// Whether the user may send one more statement now.
-    pub(super) fn check_pace(&self) -> Result<(), RouterError> {
+    pub fn check_pace(&self) -> Result<(), RouterError> {
         let Some(account) = &self.state.account else {
             return Ok(());
         };
@@ -159,103 +195,11 @@ impl Session {
     }
 
     /// Whether the user may make it its database.
-    pub(super) fn check_entry(&self, database: &Database) -> Result<(), RouterError> {
+    pub fn check_entry(&self, database: &Database) -> Result<(), RouterError> {
         let name = database.name();
-        match self.known_user() {
+        match self.state.known_user() {
             Some(user) if !rights::may_enter(user, name) => Err(rights::denied(user, name)),
             _ => Ok(()),
-        }
-    }
-
-    pub(super) async fn show_grants(&mut self, sequence: u8) -> Result<(), End> {
-        let lines = self.known_user().map(|user| rights::grants(user));
-        let rows = lines
-            .unwrap_or_default()
-            .into_iter()
-            .map(|line| vec![Some(line.into_bytes())]);
-        let title = format!("Grants for {}@%", self.state.user);
-        let result = TextResult {
-            columns: vec![Column::text(title.as_bytes())],
-            rows: rows.collect(),
-        };
-        self.reply_result(&result, sequence).await
-    }
-
-    /// `SELECT CURRENT_USER()` and its kin alone: a server would name the account of the router.
-    pub(super) async fn reply_user(
-        &mut self,
-        asked: Asked,
-        title: &[u8],
-        sequence: u8,
-    ) -> Result<(), End> {
-        let host = match asked {
-            Asked::CurrentUser => "%".to_owned(),
-            Asked::User => self.state.process.peer.ip().to_string(),
-        };
-        let value = format!("{}@{host}", self.state.user);
-        let result = TextResult {
-            columns: vec![Column::text(title)],
-            rows: vec![vec![Some(value.into_bytes())]],
-        };
-        self.reply_result(&result, sequence).await
-    }
-}
-
-/// Which name of the user is asked for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
-    /// The account that was found.
-    CurrentUser,
-    /// The name and host that the client came with.
-    User,
-}
-
-/// Longer texts ask for more than that.
-const ASKED_LENGTH_MAX: usize = 64;
-
-/// Whether a text asks for the user's name and for nothing else.
-pub(super) fn asked(sql: &[u8]) -> Option<Asked> {
-    // Every short statement comes here, and its last byte rules most of them out.
-    if sql.len() > ASKED_LENGTH_MAX
-        || !matches!(sql.trim_ascii_end().last(), Some(b')' | b'r' | b'R'))
-    {
-        return None;
-    }
-    let mut words = sql
-        .split(|byte| byte.is_ascii_whitespace())
-        .filter(|word| !word.is_empty());
-    if !words.next()?.eq_ignore_ascii_case(b"select") {
-        return None;
-    }
-    let name = words.next()?;
-    if words.next().is_some() {
-        return None;
-    }
-    let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
-    if ["current_user()", "current_user"].iter().any(is) {
-        return Some(Asked::CurrentUser);
-    }
-    let users = ["user()", "session_user()", "system_user()"];
-    users.iter().any(is).then_some(Asked::User)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_name_alone_is_answered_here() {
-        for (sql, found) in [
-            ("SELECT CURRENT_USER()", Some(Asked::CurrentUser)),
-            ("select  current_user ", Some(Asked::CurrentUser)),
-            ("SELECT USER()", Some(Asked::User)),
-            ("SELECT SESSION_USER()", Some(Asked::User)),
-            ("SELECT USER() FROM t", None),
-            ("SELECT user FROM t", None),
-            ("SELECT CONCAT(USER())", None),
-            ("", None),
-        ] {
-            assert_eq!(asked(sql.as_bytes()), found, "{sql}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Online schema changes through SQL: a plain ALTER TABLE in a keyspace that asks for them, and Vitess's `@@ddl_strategy`,
-//! SHOW VITESS_MIGRATIONS, ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION. The leading coordinator does the work.
+//! Starts and steers online schema changes: for ALTER TABLE, and for Vitess's SHOW VITESS_MIGRATIONS,
+//! ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION. The leading coordinator does the work.
 
 use std::time::Duration;
 
@@ -14,14 +14,17 @@ use vt_proto::wire::{
     session_question, start_workflow_request, workflow::Kind, workflow_question::What,
 };
 use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED};
-use vt_sql::ddl::{AlterSettings, TableChange, decode, defined_table};
+use vt_sql::ddl::AlterSettings;
 use vt_wire::error_code::UNKNOWN_ERROR;
+use vt_wire::result_set::Column;
 
-use crate::backend::Failure;
+use super::LocalReply;
+use crate::Shared;
+use crate::admission::Admission;
+use crate::backend::Worker;
 use crate::error::{RouterError, WorkflowError};
-use crate::execute::warning;
-use crate::session::Session;
-use crate::state::{Database, variables::DdlStrategy};
+use crate::execute::{Executor, warning};
+use crate::state::State;
 use crate::users::Needs;
 
 /// Longer than primaries and routers may take to check a statement.
@@ -34,13 +37,7 @@ const UNANSWERED_MAX: u32 = 300;
 const COLUMNS: &str = "id migration_uuid keyspace shard mysql_table migration_statement strategy added_timestamp \
     migration_status progress eta_seconds rows_copied table_rows ready_to_complete postpone_completion message";
 
-/// What the client gets.
-pub(super) enum Outcome {
-    Done(Changes),
-    Rows(Rows),
-}
-
-fn refused(reason: impl ToString) -> RouterError {
+pub(super) fn refused(reason: impl ToString) -> RouterError {
     WorkflowError::Refused(reason.to_string()).into()
 }
 
@@ -49,11 +46,8 @@ fn uuid(id: u64) -> String {
     format!("00000000_0000_0000_0000_{id:012x}")
 }
 
-fn uuid_row(id: u64) -> Outcome {
-    Outcome::Rows(Rows {
-        columns: vec!["uuid".to_owned()],
-        rows: vec![vec![Some(uuid(id).into_bytes())]],
-    })
+pub(super) fn uuid_row(id: u64) -> LocalReply {
+    LocalReply::value(Column::text(b"uuid"), uuid(id))
 }
 
 fn record(view: &WorkflowView) -> Workflow {
@@ -131,13 +125,31 @@ fn stopped(error: &str) -> RouterError {
     }
 }
 
-impl Session {
+/// The online schema changes of a session, at the leading coordinator.
+#[derive(Clone, Copy)]
+pub(super) struct Migrations<'a> {
+    worker: &'a Worker,
+    shared: &'a Shared,
+    state: &'a State,
+}
+
+impl<'a> Migrations<'a> {
+    pub(super) fn of(executor: &'a Executor<'_>) -> Self {
+        Self {
+            worker: executor.worker,
+            shared: executor.shared,
+            state: executor.state,
+        }
+    }
+
+    pub(super) fn check_ddl_right(&self, keyspace: &String) -> Result<(), RouterError> {
+        let named = std::slice::from_ref(keyspace);
+        Admission::new(self.worker, self.state).check_rights(Needs::DDL, named, b"")
+    }
+
     async fn ask_about_workflows(&self, what: What) -> Result<WorkflowAnswer, RouterError> {
-        let leader = self
-            .shared
-            .elsewhere
-            .as_ref()
-            .ok_or_else(|| refused("this router has no coordinator"))?;
+        let leader = self.shared.elsewhere.as_ref();
+        let leader = leader.ok_or_else(|| refused("this router has no coordinator"))?;
         let question = SessionQuestion {
             user: self.state.user.clone(),
             what: Some(session_question::What::Workflow(WorkflowQuestion {
@@ -178,96 +190,11 @@ impl Session {
             .map(drop)
     }
 
-    /// The keyspace of a statement that is to run as a workflow if its table needs that.
-    pub(super) fn keyspace_for_online(&self, sql: &[u8]) -> Option<String> {
-        let options = self.state.lex.for_utf8();
-        let change = TableChange::parse(&decode(sql, &self.state.charset()), &options)?;
-        let own = match &self.state.database {
-            Some(Database::Keyspace { name, .. }) => Some(name),
-            Some(Database::Shard { .. }) => return None,
-            _ => None,
-        };
-        let snapshot = self.worker.topology.load();
-        let keyspace = snapshot.keyspace(change.schema.as_ref().or(own)?)?;
-        let is_wanted = self
-            .state
-            .variables
-            .ddl_strategy
-            .map_or(keyspace.online_ddl, |it| it != DdlStrategy::Direct);
-        is_wanted.then(|| keyspace.name.to_string())
-    }
-
-    /// None: the statement goes to the servers as it is.
-    pub(super) async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
-        let outcome = self.alter_by_workflow(sql).await?;
-        if outcome.is_none() && self.state.broken.is_none() {
-            self.check_replicas_agree(sql).await?;
-        }
-        Ok(outcome)
-    }
-
-    async fn alter_by_workflow(&mut self, sql: &[u8]) -> Result<Option<Outcome>, Failure> {
-        let Some(keyspace) = self
-            .keyspace_for_online(sql)
-            .filter(|_| self.state.broken.is_none())
-        else {
-            return Ok(None);
-        };
-        let vitess = match self.state.variables.ddl_strategy {
-            Some(DdlStrategy::Vitess {
-                postpones,
-                prefers_instant,
-            }) => Some((postpones, prefers_instant)),
-            _ => None,
-        };
-        let table = defined_table(sql, &self.state.lex).unwrap_or_default();
-        // Neither blocks anybody who could write now.
-        if self.state.pins.has_table_locks || self.is_temporary(&keyspace, &table).await? {
-            let reason = "it cannot copy a temporary table, or run under LOCK TABLES";
-            return vitess.map_or(Ok(None), |_| Err(refused(reason).into()));
-        }
-        let (settings, text) = (
-            self.alter_settings().await?,
-            decode(sql, &self.state.charset()),
-        );
-        let is_copyable = settings.is_some() && text.as_bytes() == sql;
-        let statement = settings.unwrap_or_default().attach(&text);
-        if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
-            match self.method_of(&keyspace, &statement).await? {
-                Method::Online => {}
-                Method::Blocking if vitess.is_some() => {}
-                _ => return Ok(None),
-            }
-        }
-        if !is_copyable {
-            let reason = "it needs a statement in UTF-8 or ASCII, and a session without SET timestamp; \
-                after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
-            return Err(refused(reason).into());
-        }
-        // A workflow has all rights, so a right on the one table is not enough.
-        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), b"")?;
-        self.executor().commit_before(sql).await?;
-        let (id, warnings) = self
-            .start_workflow(
-                keyspace,
-                statement,
-                vitess.is_none_or(|(postpones, _)| !postpones),
-            )
-            .await?;
-        if vitess.is_some() {
-            return Ok(Some(uuid_row(id)));
-        }
-        self.state
-            .process
-            .set_state("Copying the table in a workflow");
-        let outcome = self.wait_for_workflow(id).await;
-        self.state.process.set_state("");
-        outcome?;
-        crate::definitions::announce_ddl(&self.shared).await;
-        Ok(Some(Outcome::Done(warnings)))
-    }
-
-    async fn method_of(&self, keyspace: &str, statement: &str) -> Result<Method, RouterError> {
+    pub(super) async fn method_of(
+        &self,
+        keyspace: &str,
+        statement: &str,
+    ) -> Result<Method, RouterError> {
         let request = PlanSchemaChangeRequest {
             keyspace: keyspace.to_owned(),
             statements: vec![statement.to_owned()],
@@ -276,7 +203,7 @@ impl Session {
         Ok(answer.check.unwrap_or_default().method())
     }
 
-    async fn start_workflow(
+    pub(super) async fn start_workflow(
         &self,
         keyspace: String,
         statement: String,
@@ -310,7 +237,7 @@ impl Session {
     }
 
     /// As with MySQL's own ALTER TABLE, an error or a KILL leaves the table as it was, and no workflow behind.
-    async fn wait_for_workflow(&self, id: u64) -> Result<(), RouterError> {
+    pub(super) async fn wait_for_workflow(&self, id: u64) -> Result<(), RouterError> {
         let (mut failure, mut unanswered, mut switched_at) = (None, 0, None);
         loop {
             tokio::select! {
@@ -358,16 +285,11 @@ impl Session {
     }
 
     /// The schema changes of the session's keyspace.
-    async fn migrations(&mut self) -> Result<Vec<(WorkflowView, AlterTable)>, RouterError> {
-        let keyspace = self
-            .state
-            .database
-            .as_ref()
-            .ok_or(RouterError::NoDatabase)?
-            .name()
-            .to_owned();
+    async fn migrations(&self) -> Result<Vec<(WorkflowView, AlterTable)>, RouterError> {
+        let database = self.state.database.as_ref();
+        let keyspace = database.ok_or(RouterError::NoDatabase)?.name().to_owned();
         // Errors may quote rows.
-        self.check_rights(Needs::DDL, std::slice::from_ref(&keyspace), b"")?;
+        self.check_ddl_right(&keyspace)?;
         let views = self.workflows(String::new()).await?.into_iter();
         let own = views.filter_map(|view| match record(&view) {
             Workflow {
@@ -380,20 +302,14 @@ impl Session {
         Ok(own.collect())
     }
 
-    pub(super) async fn show_migrations(
-        &mut self,
-        like: Option<&Like>,
-    ) -> Result<Rows, RouterError> {
+    pub(super) async fn show_migrations(&self, like: Option<&Like>) -> Result<Rows, RouterError> {
         let is_wanted = |view: &WorkflowView| {
             like.is_none_or(|it| {
                 it.matches(uuid(record(view).id).as_bytes()) || it.matches(status(view).as_bytes())
             })
         };
-        let all = self
-            .migrations()
-            .await?
-            .into_iter()
-            .filter(|it| is_wanted(&it.0));
+        let all = self.migrations().await?;
+        let all = all.into_iter().filter(|it| is_wanted(&it.0));
         Ok(Rows {
             columns: COLUMNS.split_whitespace().map(str::to_owned).collect(),
             rows: all.map(|(view, change)| cells(&view, change)).collect(),
@@ -401,10 +317,10 @@ impl Session {
     }
 
     pub(super) async fn steer_migration(
-        &mut self,
+        &self,
         name: &str,
         verb: Option<MigrationVerb>,
-    ) -> Result<Outcome, RouterError> {
+    ) -> Result<LocalReply, RouterError> {
         let (action, force) = match verb {
             Some(MigrationVerb::Cancel) => (Action::Cancel, false),
             Some(MigrationVerb::Complete) => (Action::Switch, false),
@@ -418,18 +334,15 @@ impl Session {
                 ));
             }
         };
-        let mut ids = self
-            .migrations()
-            .await?
-            .into_iter()
-            .map(|it| record(&it.0).id);
+        let all = self.migrations().await?;
+        let mut ids = all.iter().map(|it| record(&it.0).id);
         let id = ids
             .find(|id| uuid(*id) == name)
             .ok_or_else(|| refused(format!("this keyspace has no migration {name}")))?;
         self.change_workflow(id, action, force).await?;
         Ok(match action {
             Action::Back => uuid_row(id),
-            _ => Outcome::Done(Changes {
+            _ => LocalReply::Changed(Changes {
                 affected_rows: 1,
                 ..Changes::default()
             }),

@@ -6,14 +6,11 @@ use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 use vt_sql::Kind;
 use vt_wire::command::Command;
 
-use super::Session;
+use super::SwitchFollower;
 use crate::backend::route::find_replica_set;
 use crate::backend::settle;
 use crate::catalog::is_sharded;
 use crate::state::Written;
-
-/// With the pause before each, about as long as a statement waits for a primary.
-const REPLANS_IN_MOVE_MAX: u8 = 50;
 
 pub(super) struct LeftBehind {
     keyspace: KeyspaceName,
@@ -22,10 +19,10 @@ pub(super) struct LeftBehind {
     has_lost_locks: bool,
 }
 
-impl Session {
+impl SwitchFollower<'_> {
     /// Whether the command may use the keyspace without naming it, by a statement that its server has prepared.
-    pub(super) fn may_reach(&self, command: &Command<'_>, keyspace: &KeyspaceRoute) -> bool {
-        let Command::Query(sql) = command else {
+    pub(super) fn may_reach(&self, keyspace: &KeyspaceRoute) -> bool {
+        let Command::Query(sql) = self.command else {
             return false;
         };
         keyspace
@@ -36,36 +33,28 @@ impl Session {
                 .any(|it| matches!(it.kind, Kind::Execute { .. } | Kind::Call))
     }
 
-    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
-    pub(super) fn awaits_reopening(&self) -> bool {
-        let snapshot = self.worker.topology.load();
-        self.replans < REPLANS_IN_MOVE_MAX
-            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
-            // There a missing table causes attempts too, and its error must not be that late.
-            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
-    }
-
     /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if
     /// that has used other moving shards, so the transaction is rolled back.
-    pub(super) fn end_if_in_the_way(&mut self, command: &Command<'_>) {
-        if self.replans == 0 {
-            self.used_moving_shards = self.state.uses_moving_shards.get();
-        } else if !self.used_moving_shards {
+    pub(super) fn end_if_in_the_way(&mut self) {
+        if self.known.replans == 0 {
+            self.known.used_moving_shards = self.state.uses_moving_shards.get();
+        } else if !self.known.used_moving_shards {
             self.state.uses_moving_shards.set(false);
         } else {
             let snapshot = self.worker.topology.load();
             let held = snapshot
                 .keyspaces
                 .iter()
-                .filter(|it| it.is_handing_over() && self.concerns(command, it));
+                .filter(|it| it.is_handing_over() && self.concerns(it));
             let held = Vec::from_iter(held.map(|it| it.name.to_string()));
-            self.switched.extend(held);
+            self.known.switched.extend(held);
         }
     }
 
     pub(super) fn follow_moves(&mut self, before: &RoutingSnapshot, now: &RoutingSnapshot) {
         if self.may_be_in_transaction() && before.version != now.version {
-            self.switched
+            self.known
+                .switched
                 .extend(self.worker.topology.table_switches_since(before));
         }
         for keyspace in &now.keyspaces {
@@ -103,13 +92,12 @@ impl Session {
         // An unsharded keyspace shares no transaction with another server, and an older snapshot may lack rows.
         let must_end = match self.state.is_in_transaction() {
             true => {
-                !is_sharded(keyspace)
-                    || self.transaction.may_miss_rows_at(&self.state, &handover.to)
+                !is_sharded(keyspace) || self.transaction.may_miss_rows_at(self.state, &handover.to)
             }
             false => self.may_be_in_transaction() && self.is_connected_to(&handover.to),
         };
         if must_end {
-            self.switched.push(keyspace.name.to_string());
+            self.known.switched.push(keyspace.name.to_string());
         }
     }
 
@@ -126,7 +114,7 @@ impl Session {
             .is_some_and(|it| handover.schemas.contains(&it.schema));
         let is_own = self.state.database_name() == name;
         let has_lost_locks =
-            is_own && has_first_moved && self.transaction.has_locks_at(&self.state, from);
+            is_own && has_first_moved && self.transaction.has_locks_at(self.state, from);
         // Plans can use further connections. Statements without a plan need the first shard, or the one that the session has chosen.
         let home = find_replica_set(now, self.state.database.as_ref(), &[]).ok();
         let has_home_moved = home.is_some_and(|(set, schema)| {
@@ -138,12 +126,13 @@ impl Session {
         });
         let has_left = has_home_moved || keyspace.shards.iter().all(|it| it.replica_set != *from);
         if has_lost_locks && self.state.is_in_transaction() {
-            self.switched.push(name.to_owned());
+            self.known.switched.push(name.to_owned());
         }
-        self.left_behind
+        self.known
+            .left_behind
             .retain(|it| it.keyspace != keyspace.name || it.at != handover.to || it.has_lost_locks);
         if has_lost_locks || has_left && self.is_connected_to(from) {
-            self.left_behind.push(LeftBehind {
+            self.known.left_behind.push(LeftBehind {
                 keyspace: keyspace.name.clone(),
                 at: from.clone(),
                 has_lost_locks,
@@ -153,11 +142,11 @@ impl Session {
 
     /// Gives up the connection that a keyspace has left, at the first command for it outside a transaction. The client
     /// hears once that its state is gone, as after a failover.
-    pub(super) fn leave_old_set(&mut self, command: &Command<'_>) {
+    pub(super) fn leave_old_set(&mut self) {
         let snapshot = self.worker.topology.load();
-        for left in std::mem::take(&mut self.left_behind) {
+        for left in std::mem::take(&mut self.known.left_behind) {
             let has_locks =
-                left.has_lost_locks && self.transaction.has_locks_at(&self.state, &left.at);
+                left.has_lost_locks && self.transaction.has_locks_at(self.state, &left.at);
             let is_there = has_locks || self.state.is_bound() && self.is_connected_to(&left.at);
             let Some(keyspace) = snapshot
                 .keyspace(left.keyspace.as_str())
@@ -166,13 +155,13 @@ impl Session {
                 continue;
             };
             let is_own = self.state.database_name() == keyspace.name.as_str();
-            if self.state.is_in_transaction() || !is_own && !self.concerns(command, keyspace) {
-                self.left_behind.push(left);
+            if self.state.is_in_transaction() || !is_own && !self.concerns(keyspace) {
+                self.known.left_behind.push(left);
             } else if has_locks {
-                self.transaction.close(&self.worker, &mut self.state);
+                self.transaction.close(self.worker, self.state);
                 self.state.pins.state = true;
             } else {
-                settle::release(&self.worker, &mut self.state);
+                settle::release(self.worker, self.state);
             }
         }
     }

@@ -1,0 +1,252 @@
+//! What the router finds out before an ALTER TABLE, in whichever way the client sends it.
+
+use vt_interpreter::Row;
+use vt_proto::wire::SchemaChangeMethod as Method;
+use vt_sql::Kind;
+use vt_sql::ddl::{AlterSettings, Divergence, TableChange, decode, defined_table};
+use vt_sql::splice::qualified;
+use vt_wire::error_code::{NOT_SUPPORTED_YET, sql_state};
+
+use super::LocalReply;
+use super::migrations::{Migrations, refused, uuid_row};
+use crate::analysis::prepare::{Source, source};
+use crate::analysis::statements_with_text;
+use crate::backend::own_account::if_table_exists;
+use crate::backend::{Failure, Worker};
+use crate::catalog::is_sharded;
+use crate::definitions::Inspector;
+use crate::error::RouterError;
+use crate::execute::Executor;
+use crate::state::{Database, State, variables::DdlStrategy};
+
+/// Variables that change the values of expressions, and that the binary log leaves out.
+const UNREPLICATED: [&str; 2] = ["div_precision_increment", "default_week_format"];
+
+fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
+    let mut found = Divergence::find(&decode(sql, &state.charset()), &state.lex);
+    let is_unusual = UNREPLICATED
+        .iter()
+        .any(|it| state.settings.contains_key(it.as_bytes()));
+    found.retain(|it| is_unusual || !it.is_remote());
+    found
+}
+
+/// The keyspace of a statement that is to run as a workflow if its table needs that.
+fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<String> {
+    let options = state.lex.for_utf8();
+    let change = TableChange::parse(&decode(sql, &state.charset()), &options)?;
+    let own = match &state.database {
+        Some(Database::Keyspace { name, .. }) => Some(name),
+        Some(Database::Shard { .. }) => return None,
+        _ => None,
+    };
+    let snapshot = worker.topology.load();
+    let keyspace = snapshot.keyspace(change.schema.as_ref().or(own)?)?;
+    let is_wanted = state
+        .variables
+        .ddl_strategy
+        .map_or(keyspace.online_ddl, |it| it != DdlStrategy::Direct);
+    is_wanted.then(|| keyspace.name.to_string())
+}
+
+/// Whether the router must see this statement at the moment when it runs.
+pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
+    keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
+}
+
+/// Whether one of several statements is or may be such a one.
+pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
+    statements_with_text(sql, &state.lex).any(|(it, text)| {
+        match (&it.kind, source(&it, sql, &state.lex)) {
+            (Kind::Set(all), _) => all
+                .iter()
+                .any(|it| UNREPLICATED.iter().any(|name| name.as_bytes() == it.name)),
+            (Kind::Ddl, _) => watches_alter(worker, state, text),
+            (Kind::Prepare { .. } | Kind::Execute { .. } | Kind::Deallocate { .. }, _)
+                if !state.named_statements.is_empty() =>
+            {
+                true
+            }
+            (_, Some(Source::Text(inner))) => watches_alter(worker, state, &inner),
+            // Other users are refused.
+            (_, Some(Source::Variable(_))) => state.is_administrator(),
+            _ => false,
+        }
+    })
+}
+
+/// Runs an ALTER TABLE as a workflow, if its keyspace or `@@ddl_strategy` asks for that, or checks it for the servers.
+pub struct OnlineAlter<'e, 'a> {
+    pub executor: &'e mut Executor<'a>,
+}
+
+impl OnlineAlter<'_, '_> {
+    /// None: the statement goes to the servers as it is.
+    pub async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
+        let outcome = self.alter_by_workflow(sql).await?;
+        if outcome.is_none() && self.executor.state.broken.is_none() {
+            self.check_replicas_agree(sql).await?;
+        }
+        Ok(outcome)
+    }
+
+    async fn alter_by_workflow(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
+        let keyspace = keyspace_for_online(self.executor.worker, self.executor.state, sql);
+        let Some(keyspace) = keyspace.filter(|_| self.executor.state.broken.is_none()) else {
+            return Ok(None);
+        };
+        let vitess = match self.executor.state.variables.ddl_strategy {
+            Some(DdlStrategy::Vitess {
+                postpones,
+                prefers_instant,
+            }) => Some((postpones, prefers_instant)),
+            _ => None,
+        };
+        let table = defined_table(sql, &self.executor.state.lex).unwrap_or_default();
+        // Neither blocks anybody who could write now.
+        if self.executor.state.pins.has_table_locks || self.is_temporary(&keyspace, &table).await? {
+            let reason = "it cannot copy a temporary table, or run under LOCK TABLES";
+            return vitess.map_or(Ok(None), |_| Err(refused(reason).into()));
+        }
+        let settings = self.alter_settings().await?;
+        let text = decode(sql, &self.executor.state.charset());
+        let is_copyable = settings.is_some() && text.as_bytes() == sql;
+        let statement = settings.unwrap_or_default().attach(&text);
+        if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
+            match Migrations::of(self.executor)
+                .method_of(&keyspace, &statement)
+                .await?
+            {
+                Method::Online => {}
+                Method::Blocking if vitess.is_some() => {}
+                _ => return Ok(None),
+            }
+        }
+        if !is_copyable {
+            let reason = "it needs a statement in UTF-8 or ASCII, and a session without SET timestamp; \
+                after SET ddl_strategy = 'direct', MySQL alters the table and may block writes";
+            return Err(refused(reason).into());
+        }
+        // A workflow has all rights, so a right on the one table is not enough.
+        Migrations::of(self.executor).check_ddl_right(&keyspace)?;
+        self.executor.commit_before(sql).await?;
+        let (migrations, process) = (Migrations::of(self.executor), &self.executor.state.process);
+        let switches = vitess.is_none_or(|(postpones, _)| !postpones);
+        let (id, warnings) = migrations
+            .start_workflow(keyspace, statement, switches)
+            .await?;
+        if vitess.is_some() {
+            return Ok(Some(uuid_row(id)));
+        }
+        process.set_state("Copying the table in a workflow");
+        let outcome = migrations.wait_for_workflow(id).await;
+        process.set_state("");
+        outcome?;
+        crate::definitions::announce_ddl(self.executor.shared).await;
+        Ok(Some(LocalReply::Changed(warnings)))
+    }
+
+    /// Refuses a statement after which the replicas would have other values than the primary.
+    async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
+        for divergence in divergences(self.executor.state, sql) {
+            if self.would_diverge(&divergence, sql).await? {
+                return Err(Failure::Answer(RouterError::of_server(
+                    NOT_SUPPORTED_YET,
+                    sql_state(NOT_SUPPORTED_YET),
+                    format!("vitrail: {}", divergence.refusal()),
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn would_diverge(
+        &mut self,
+        divergence: &Divergence,
+        sql: &[u8],
+    ) -> Result<bool, Failure> {
+        let (worker, own) = (
+            self.executor.worker,
+            self.executor.state.database_name().to_owned(),
+        );
+        let keyspace = divergence.schema.as_ref().unwrap_or(&own).clone();
+        if divergence.is_deferred || worker.topology.load().keyspace(&keyspace).is_none() {
+            return Ok(divergence.is_deferred);
+        }
+        if let Some(query) = divergence.session_query()
+            && self.own_row(query.into_bytes()).await?.is_none()
+        {
+            return Ok(false);
+        }
+        let table = defined_table(sql, &self.executor.state.lex).unwrap_or_default();
+        if self.is_temporary(&keyspace, &table).await? {
+            return Ok(false);
+        }
+        // A name that could not be decoded cannot be looked up.
+        if divergence.table.contains(char::REPLACEMENT_CHARACTER) {
+            return Ok(true);
+        }
+        // Another connection would wait for this one's locks.
+        let target = self.executor.state.lease_target();
+        if let Some(target) = target.filter(|_| self.executor.state.pins.has_table_locks) {
+            let schema = if keyspace == own {
+                &*target.schema
+            } else {
+                keyspace.as_str()
+            };
+            for query in divergence.table_queries(schema) {
+                if self.own_row(query.into_bytes()).await?.is_none() {
+                    return Ok(false);
+                }
+            }
+            return Ok(true);
+        }
+        // The statement would commit too, and the check has to see the transaction's rows.
+        if self.executor.state.is_in_transaction() {
+            self.executor.commit_silently().await?;
+        }
+        let inspector = Inspector::new(self.executor.own_account(), &keyspace)?;
+        inspector.would_diverge(divergence).await
+    }
+
+    async fn own_row(&mut self, sql: Vec<u8>) -> Result<Option<Row>, Failure> {
+        let statement = self.executor.here(sql);
+        Ok(self.executor.result_of(&statement).await?.rows.pop())
+    }
+
+    /// None: the session has settings that a workflow cannot take over. The server is asked, because the router does
+    /// not track all of them, and does not know their defaults.
+    async fn alter_settings(&mut self) -> Result<Option<AlterSettings>, Failure> {
+        let mut settings = AlterSettings::default();
+        let items = AlterSettings::NAMES
+            .map(|it| format!("CAST(NULLIF(@@{it}, {}) AS BINARY)", settings.value(it)));
+        let has_own_clock = "NULLIF(ABS(TIMESTAMPDIFF(MINUTE, NOW(), SYSDATE())), 0)";
+        let sql = format!("SELECT {}, {has_own_clock} LIMIT 1", items.join(", "));
+        let row = self.own_row(sql.into_bytes()).await?.unwrap_or_default();
+        let mut pairs = AlterSettings::NAMES
+            .into_iter()
+            .chain(["timestamp"])
+            .zip(row);
+        let are_usable = pairs.all(|(name, value)| {
+            value.is_none_or(|it| settings.set(name, &String::from_utf8_lossy(&it)).is_some())
+        });
+        Ok(are_usable.then_some(settings))
+    }
+
+    /// Whether the name means a temporary table in this session. It is in the client's character set.
+    async fn is_temporary(&mut self, keyspace: &str, table: &[u8]) -> Result<bool, Failure> {
+        let (snapshot, pins) = (
+            self.executor.worker.topology.load(),
+            &self.executor.state.pins,
+        );
+        if snapshot.keyspace(keyspace).is_some_and(is_sharded) || !pins.state {
+            return Ok(pins.temporary_table(keyspace, table).is_some());
+        }
+        let sql = [b"SHOW CREATE TABLE ", &qualified(keyspace, table)[..]].concat();
+        let row = if_table_exists(self.own_row(sql).await)?.flatten();
+        let mut definition = row.and_then(|mut it| it.pop()?).unwrap_or_default();
+        // Results may be in UTF-16.
+        definition.retain(|it| *it != 0);
+        Ok(definition.starts_with(b"CREATE TEMPORARY"))
+    }
+}

@@ -1,0 +1,118 @@
+//! Writes the values of a COM_STMT_EXECUTE into the text of its statement.
+
+use std::collections::BTreeMap;
+
+use vt_sql::{Lexer, TokenKind};
+use vt_wire::Malformed;
+use vt_wire::command::Command;
+use vt_wire::packet::{HEADER_LENGTH, Header};
+use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters};
+use vt_wire::values::Value;
+
+use super::literal::Writer;
+use crate::error::RouterError;
+use crate::state::State;
+
+/// A statement's text with the values of one execution.
+pub struct Bound {
+    pub sql: Vec<u8>,
+    /// Up to here it is the client's text.
+    pub first: usize,
+    pub wants_cursor: bool,
+}
+
+/// `sql` is the text of the statement `id`, which `payload` executes.
+pub fn bind(state: &State, payload: &[u8], id: u32, sql: &[u8]) -> Result<Bound, RouterError> {
+    let (values, flags) = values(state, payload, id)?;
+    let (sql, first) = with_values(state, sql, &values);
+    Ok(Bound {
+        sql,
+        first,
+        wants_cursor: flags & !PARAMETER_COUNT_AVAILABLE != 0,
+    })
+}
+
+/// The values and the flags of an execution.
+pub(super) fn values(
+    state: &State,
+    payload: &[u8],
+    id: u32,
+) -> Result<(Vec<Value>, u8), RouterError> {
+    let (statement, capabilities) = (state.statements.get(&id), state.capabilities);
+    let statement = statement.ok_or(RouterError::UnknownStatement(id))?;
+    let Command::StmtExecute {
+        flags, parameters, ..
+    } = Command::parse(payload, capabilities)?
+    else {
+        return Err(RouterError::UnknownStatement(id));
+    };
+    let count = statement.parameters;
+    let Some(parsed) = Parameters::parse(parameters, count, flags, capabilities)? else {
+        return Ok((Vec::new(), flags));
+    };
+    let types = parsed.types.unwrap_or(&statement.types);
+    let long = long_data(&statement.long_data)?;
+    Ok((parsed.values(count, types, &long, capabilities)?, flags))
+}
+
+/// The text with each `?` replaced, and where the first stood.
+fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) {
+    let mut first = sql.len();
+    let charset = state.charset();
+    let writer = Writer {
+        options: state.lex,
+        charset: &charset,
+    };
+    let mut out = Vec::with_capacity(sql.len() + 16 * values.len());
+    let (mut at, mut values) = (0, values.iter());
+    for token in Lexer::new(sql, &state.lex) {
+        if token.kind != TokenKind::Placeholder {
+            continue;
+        }
+        out.extend_from_slice(&sql[at..token.span.start]);
+        first = first.min(token.span.start);
+        // `-?` must not become the beginning of a comment.
+        out.push(b' ');
+        out.extend(
+            values
+                .next()
+                .map_or_else(Vec::new, |value| writer.value(value)),
+        );
+        at = token.span.end;
+    }
+    out.extend_from_slice(&sql[at..]);
+    (out, first)
+}
+
+/// What was sent before the execution, by the number of its parameter.
+fn long_data(wire: &[u8]) -> Result<BTreeMap<u16, Vec<u8>>, Malformed> {
+    let mut found: BTreeMap<u16, Vec<u8>> = BTreeMap::new();
+    let (mut rest, mut last) = (wire, None);
+    while let Some(header) = Header::peek(rest) {
+        let end = (HEADER_LENGTH + header.length).min(rest.len());
+        let payload = &rest[HEADER_LENGTH..end];
+        match last {
+            // A command of several packets.
+            Some(parameter) => found
+                .entry(parameter)
+                .or_default()
+                .extend_from_slice(payload),
+            None => {
+                let mut reader = vt_wire::Reader::new(payload);
+                reader.u8()?;
+                reader.u32()?;
+                let parameter = reader.u16()?;
+                found
+                    .entry(parameter)
+                    .or_default()
+                    .extend_from_slice(reader.rest());
+                last = Some(parameter);
+            }
+        }
+        if header.length < vt_wire::packet::PAYLOAD_LENGTH_MAX {
+            last = None;
+        }
+        rest = &rest[end..];
+    }
+    Ok(found)
+}

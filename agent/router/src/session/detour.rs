@@ -1,0 +1,77 @@
+//! Runs a query of `information_schema` as if the keyspace that it asks about were selected.
+
+use std::rc::Rc;
+
+use super::{Handled, Incoming, Session};
+use crate::backend::Target;
+use crate::error::RouterError;
+use crate::rewrite::{Detour, INFORMATION_SCHEMA};
+use crate::state::Database;
+
+impl Session {
+    /// Returns the session's own database, for [`Self::end_detour`].
+    fn begin_detour(&mut self, database: Database, target: Target) -> Option<Database> {
+        self.context.detour = Some(Box::new(Ok(target)));
+        self.state.forget_places();
+        self.state.database.replace(database)
+    }
+
+    fn end_detour(&mut self, own: Option<Database>) {
+        self.context.detour = None;
+        self.state.database = own;
+        self.state.forget_places();
+        // Prepared statements stay in the schema of a connection that is marked as sharded. That is right only in a sharded keyspace.
+        let is_sharded = self.worker.catalog_for(&self.state, &[], false).is_some();
+        if let Some(lease) = &mut self.state.lease
+            && lease.place.is_sharded != is_sharded
+        {
+            Rc::make_mut(&mut lease.place).is_sharded = is_sharded;
+        }
+    }
+
+    pub(super) async fn query_by_detour(
+        &mut self,
+        detour: Detour,
+        incoming: &mut Incoming,
+    ) -> Handled {
+        incoming.replace_text(&detour.sql);
+        let own = self.begin_detour(detour.database, detour.target);
+        let done = self.query_and_answer(incoming).await;
+        self.end_detour(own);
+        done
+    }
+
+    /// For this execution it is a statement of that keyspace, which is sent with its values in its text.
+    pub(super) async fn execute_by_detour(
+        &mut self,
+        detour: Result<Detour, RouterError>,
+        incoming: &mut Incoming,
+        id: u32,
+        flags: u8,
+    ) -> Handled {
+        let detour = match detour {
+            Ok(detour) => detour,
+            // It is refused only when it would be sent: the types of its parameters, which a client sends once, are kept before.
+            Err(error) => {
+                self.context.detour = Some(Box::new(Err(error)));
+                let done = self.execute(incoming, id, flags).await;
+                self.context.detour = None;
+                return done;
+            }
+        };
+        let before = self.state.statements.get_mut(&id).map(|it| {
+            (
+                it.database.take(),
+                it.over_shards.replace(Rc::from(detour.sql)),
+                std::mem::replace(&mut it.schemas, vec![INFORMATION_SCHEMA.to_owned()]),
+            )
+        });
+        let own = self.begin_detour(detour.database, detour.target);
+        let done = self.execute(incoming, id, flags).await;
+        self.end_detour(own);
+        if let (Some(it), Some(before)) = (self.state.statements.get_mut(&id), before) {
+            (it.database, it.over_shards, it.schemas) = before;
+        }
+        done
+    }
+}
