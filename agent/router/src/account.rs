@@ -20,7 +20,7 @@ pub fn renew_account(
     client: &Channel,
     state: &mut State,
 ) -> Result<(), RouterError> {
-    let Some(account) = &mut state.account else {
+    let Some(account) = &mut state.common.account else {
         return Ok(());
     };
     if worker.topology.is_current(&account.snapshot) {

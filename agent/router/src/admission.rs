@@ -37,7 +37,7 @@ impl<'a> Admission<'a> {
         }
         if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
             // Dumps send these, perhaps to a router that has never heard of the move.
-            check_unparked(sql, &self.state.lex)?;
+            check_unparked(sql, &self.state.common.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
         match analysis.traits.intersects(Traits::OF_XA) {
@@ -47,7 +47,7 @@ impl<'a> Admission<'a> {
     }
 
     fn check_xa(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
-        let lex = &self.state.lex;
+        let lex = &self.state.common.lex;
         if has_reserved_format(sql, lex) {
             return Err(CommitError::ReservedFormat.into());
         }
@@ -82,13 +82,13 @@ impl<'a> Admission<'a> {
         if self.worker.topology.has_holds() || self.worker.topology.has_rules() {
             self.check_moving_tables(named, text)?;
         }
-        let checked = rights::check(user, needs, self.state.database.as_ref(), named, text);
+        let checked = rights::check(user, needs, self.state.database(), named, text);
         let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
         checked.map_err(|error| {
             match error {
                 // A server refuses a query by its table (1142), also where the account has no right at all.
                 RouterError::DatabaseDenied { user, database }
-                    if is_query(&classify(text, &self.state.lex).kind) =>
+                    if is_query(&classify(text, &self.state.common.lex).kind) =>
                 {
                     RouterError::RightMissing {
                         user,
@@ -113,7 +113,7 @@ impl<'a> Admission<'a> {
         (named, text): (&[String], &[u8]),
         refusal: RouterError,
     ) -> Result<(), RouterError> {
-        let database = self.state.database.as_ref();
+        let database = self.state.database();
         let mut keyspaces = named
             .iter()
             .map(String::as_str)
@@ -138,7 +138,7 @@ impl<'a> Admission<'a> {
         let sql = decode(text, &self.state.charset());
         let text = tables::Text {
             sql: sql.as_bytes(),
-            options: &self.state.lex.for_utf8(),
+            options: &self.state.common.lex.for_utf8(),
             modes: self.state.modes(),
             database,
             named,
@@ -160,16 +160,15 @@ impl<'a> Admission<'a> {
             return false;
         }
         let snapshot = self.worker.topology.load();
-        let found = find_replica_set(&snapshot, self.state.database.as_ref(), named);
+        let found = find_replica_set(&snapshot, self.state.database(), named);
         matches!(found, Ok((_, None)))
     }
 
     /// A row that is put into one shard by name may lie where its keyspace never looks for it.
     pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
-        let is_there =
-            matches!(&self.state.database, Some(Database::Shard { range, .. }) if !range.is_full());
+        let is_there = matches!(&self.state.common.database, Some(Database::Shard { range, .. }) if !range.is_full());
         let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
-        match is_there && inserts && self.state.variables.targeted_writes != Some(1) {
+        match is_there && inserts && self.state.common.variables.targeted_writes != Some(1) {
             true => Err(RouterError::construct(
                 "INSERT into one shard by its name, where the keyspace might not find the row; \
                  select the keyspace without the shard, or SET vitrail_targeted_writes = 1",
@@ -180,7 +179,7 @@ impl<'a> Admission<'a> {
 
     /// Whether the user may send one more statement now.
     pub fn check_pace(&self) -> Result<(), RouterError> {
-        let Some(account) = &self.state.account else {
+        let Some(account) = &self.state.common.account else {
             return Ok(());
         };
         match account.user.statements_per_second_max {

@@ -245,8 +245,10 @@ impl Request {
     #[must_use]
     pub fn committing_kind(&self, state: &State) -> Option<Kind> {
         let commits = self.traits.contains(Traits::IMPLICIT_COMMIT);
-        let sql = self.short_sql(state.capabilities).filter(|_| commits)?;
-        let statement = classify(sql, &state.lex);
+        let sql = self
+            .short_sql(state.common.capabilities)
+            .filter(|_| commits)?;
+        let statement = classify(sql, &state.common.lex);
         statement.rest.is_none().then_some(statement.kind)
     }
 

@@ -239,7 +239,7 @@ impl Executor<'_> {
         if analysis.first.kind == Kind::Update {
             // A row that moves to another shard is deleted and inserted, so no server has counted it as matched.
             let (matched, changed) = changes.updated.unwrap_or_default();
-            let in_place = match self.state.capabilities.contains(Capabilities::FOUND_ROWS) {
+            let in_place = match self.state.has_capability(Capabilities::FOUND_ROWS) {
                 true => matched,
                 false => changed,
             };

@@ -98,7 +98,7 @@ impl LocalStatement {
                 Box::pin(keyspaces::answer(executor, sql, keyspaces::REFUSED)).await?
             }
             Self::Set => {
-                state.variables = set_variables(analysis, sql, state)?;
+                state.common.variables = set_variables(analysis, sql, state)?;
                 // Another replica may be fit now.
                 state.forget_places();
                 LocalReply::Done
@@ -118,7 +118,7 @@ impl LocalStatement {
 }
 
 fn show_variable(worker: &Worker, state: &State, variable: Variable, title: &[u8]) -> LocalReply {
-    let mut variables = state.variables;
+    let mut variables = state.common.variables;
     let in_force = || Mode::Several(mode_in_force(&worker.topology.load(), state));
     variables.transaction_mode.get_or_insert_with(in_force);
     let column = match variable {
@@ -130,7 +130,7 @@ fn show_variable(worker: &Worker, state: &State, variable: Variable, title: &[u8
 
 /// The variables of the session as they are after the statement.
 fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Variables, RouterError> {
-    let mut variables = state.variables;
+    let mut variables = state.common.variables;
     if let vt_sql::Kind::Set(assignments) = &analysis.first.kind {
         variables.set(assignments, sql)?;
     }
@@ -139,7 +139,7 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
         it.transaction_mode
             .filter(|it| *it != Mode::Several(TransactionMode::Multi))
     };
-    if promise(&variables) != promise(&state.variables) && state.is_in_transaction() {
+    if promise(&variables) != promise(&state.common.variables) && state.is_in_transaction() {
         return Err(RouterError::ModeInTransaction);
     }
     Ok(variables)

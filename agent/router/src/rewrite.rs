@@ -30,7 +30,7 @@ pub struct Rewriter<'a> {
 impl Rewriter<'_> {
     /// A new text may name other tables, on which the user needs its rights too.
     fn analyse_rewritten(&self, text: &[u8]) -> Result<Analysis, RouterError> {
-        let analysis = analyse(text, &self.state.lex)?;
+        let analysis = analyse(text, &self.state.common.lex)?;
         Admission::new(self.worker, self.state).check_rights(
             analysis.needs,
             &analysis.schemas,
@@ -47,7 +47,7 @@ impl Rewriter<'_> {
     }
 
     fn may_redirect(&self) -> bool {
-        self.worker.topology.has_rules() || self.state.database.is_none()
+        self.worker.topology.has_rules() || self.state.common.database.is_none()
     }
 
     /// The new text, if there is one; `analysis` is then that of the new text.
@@ -91,7 +91,7 @@ impl Rewriter<'_> {
             let name = format!("{}@{host}", state.user);
             Some(vt_sql::value::string("utf8mb4", name.as_bytes()))
         };
-        let text = with_facts(sql, &state.lex, state.modes(), |fact| match fact {
+        let text = with_facts(sql, &state.common.lex, state.modes(), |fact| match fact {
             Fact::ConnectionId | Fact::User | Fact::CurrentUser if reads_server => None,
             Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.state.process.id)),
             Fact::User => user(&state.process.peer.ip().to_string()),
@@ -99,18 +99,19 @@ impl Rewriter<'_> {
             fact => Some(format!("CAST({} AS SIGNED)", diagnostics?.count(fact)?)),
         });
         if let Some(text) = &text {
-            *analysis = analyse(text, &state.lex)?;
+            *analysis = analyse(text, &state.common.lex)?;
         }
         Ok(text)
     }
 
     /// A name in the text that a rule may redirect.
     pub fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
-        if !self.may_redirect() || matches!(self.state.database, Some(Database::Shard { .. })) {
+        if !self.may_redirect() || matches!(self.state.database(), Some(Database::Shard { .. })) {
             return None;
         }
         let ready = self.worker.catalog.rules.of(self.worker.topology.load());
-        ready.suspect(sql, &self.state.lex, self.state.database_name(), named)
+        let (options, own) = (&self.state.common.lex, self.state.database_name());
+        ready.suspect(sql, options, own, named)
     }
 
     /// The keyspace of a definition that names none, in a session without a database.
@@ -120,7 +121,7 @@ impl Rewriter<'_> {
             return None;
         }
         let ready = self.worker.catalog.rules.of(self.worker.topology.load());
-        let table = defined_table(sql, &self.state.lex);
+        let table = defined_table(sql, &self.state.common.lex);
         ready.rules.home(table.as_deref()).map(str::to_owned)
     }
 
@@ -138,14 +139,16 @@ impl Rewriter<'_> {
         sql: &[u8],
         analysis: &mut Analysis,
     ) -> Result<Option<Vec<u8>>, RouterError> {
-        if let Some(Source::Text(text)) = prepare::source(&analysis.first, sql, &self.state.lex) {
+        if let Some(Source::Text(text)) =
+            prepare::source(&analysis.first, sql, &self.state.common.lex)
+        {
             self.check_unrouted(&text, &analysis.schemas)?;
         }
         if self.suspect(sql, &analysis.schemas).is_none() {
             return Ok(None);
         }
         let (state, kind) = (&self.state, &analysis.first.kind);
-        let own = state.database.as_ref().map(Database::name);
+        let own = state.database().map(Database::name);
         let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
         if !follows || analysis.first.rest.is_some() {
             // Definitions mean the table as it is named. What touches rows must not reach the old one.
@@ -167,7 +170,7 @@ impl Rewriter<'_> {
         let ready = self.worker.catalog.rules.of(self.worker.topology.load());
         let text = ready
             .rules
-            .apply(sql, &state.lex, state.modes(), own, role.name());
+            .apply(sql, &state.common.lex, state.modes(), own, role.name());
         let text = text.map_err(RouterError::OverShards)?;
         if let Some(text) = &text {
             *analysis = self.analyse_rewritten(text)?;

@@ -245,7 +245,7 @@ impl Session {
     /// Others see what the session holds now that a command is over.
     fn end_command(&mut self) {
         self.state.timer = None;
-        self.state.may_replan = false;
+        self.state.common.may_replan = false;
         self.switches.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
@@ -316,7 +316,7 @@ impl Session {
 
     async fn dispatch(&mut self, incoming: &mut Incoming) -> Handled {
         let sequence = incoming.reply_sequence;
-        let command = match Command::parse(incoming.payload(), self.state.capabilities) {
+        let command = match Command::parse(incoming.payload(), self.state.common.capabilities) {
             Ok(command) => command,
             Err(error) => return self.end_with(error.into(), sequence).await,
         };
@@ -390,8 +390,8 @@ impl Session {
 
     /// COM_SET_OPTION: several statements in one text, on (0) or off (1).
     async fn set_option(&mut self, option: u16, sequence: u8) -> Handled {
-        let capabilities = self.state.capabilities;
-        self.state.capabilities = match option {
+        let capabilities = self.state.common.capabilities;
+        self.state.common.capabilities = match option {
             0 => capabilities.with(Capabilities::MULTI_STATEMENTS),
             1 => capabilities.without(Capabilities::MULTI_STATEMENTS),
             _ => return Err(RouterError::CommandRefused("this option of COM_SET_OPTION").into()),
@@ -471,7 +471,7 @@ impl Session {
 
     /// Only a query or a write of rows fails as a whole, and so can be started again.
     fn allow_replan(&mut self, is_atomic: bool) {
-        self.state.may_replan = is_atomic && self.switches.has_replans_left(&self.worker);
+        self.state.common.may_replan = is_atomic && self.switches.has_replans_left(&self.worker);
     }
 
     fn executor(&mut self) -> Executor<'_> {
@@ -508,14 +508,14 @@ impl Session {
 
     /// Under what a text of this session is counted.
     fn digest(&self, sql: &[u8]) -> DigestId {
-        let (state, worker) = (&self.state, &self.worker);
+        let (state, worker, options) = (&self.state, &self.worker, &self.state.common.lex);
         let mut skeleton = worker.catalog.skeleton.borrow_mut();
         let write_key = |key: &mut Vec<u8>| {
             let statements = &worker.statements;
-            statements.append_key(&mut skeleton, sql, &state.lex, key);
+            statements.append_key(&mut skeleton, sql, options, key);
         };
         let digests = &worker.digests;
-        digests.find_by_key(&state.user, state.database_name(), &state.lex, write_key)
+        digests.find_by_key(&state.user, state.database_name(), options, write_key)
     }
 
     fn release_connections(&mut self) {

@@ -3,6 +3,7 @@
 //! It holds the connection that the session is bound to, but does no I/O on it.
 
 mod changes;
+mod common;
 mod database;
 mod locks;
 mod prepared;
@@ -10,7 +11,6 @@ mod timer;
 pub mod variables;
 mod written;
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,8 +31,9 @@ use super::pool::insert_id::LastInsertId;
 use super::pool::place::Place;
 use super::pool::place::Target;
 use super::pool::settings::Settings;
-use super::users::{Known, Seat};
+use super::users::Known;
 
+pub use common::{Account, CommonState};
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
 pub use prepared::{PREPARE_TEXT_OFFSET, Prepared};
@@ -162,46 +163,26 @@ pub struct Joined {
     pub is_ended: bool,
 }
 
-/// Who the client proved to be, as of one snapshot.
-#[derive(Debug, Clone)]
-pub struct Account {
-    pub user: Arc<Known>,
-    /// As of this one; where it is not the newest any more, the user is looked up anew.
-    pub snapshot: Arc<RoutingSnapshot>,
-    /// Among the user's connections; given back with the last of these.
-    pub seat: Rc<Seat>,
-}
-
 /// One client's session.
 #[derive(Debug)]
 pub struct State {
     pub id: u64,
     /// The session as others see it.
     pub process: Arc<Process>,
-    pub capabilities: Capabilities,
-    pub collation: u8,
     pub user: String,
-    /// `None` until the client has logged in.
-    pub account: Option<Account>,
+    pub common: CommonState,
     /// Set for the router's own statements on a keyspace's tables: the account that they run with.
     pub keyspace_account: Option<Arc<Known>>,
-    pub database: Option<Database>,
-    pub settings: Rc<Settings>,
     /// The client said itself which variables it wants to be told of.
     pub chooses_reports: bool,
-    pub variables: Variables,
-    pub insert_id: Rc<LastInsertId>,
     pub status: ServerStatus,
     /// An error was the last answer, and those have no status: the transaction may be over, committed or not.
     pub may_have_ended: bool,
-    pub lex: LexOptions,
     pub pins: Pins,
     /// How many statements servers have answered since the session began.
     pub answered: u64,
     /// The last of them was answered by a replica.
     pub was_at_replica: bool,
-    /// Reads of this session are to find it.
-    pub written: Writes,
     /// The transaction is gone: every statement gets an error until ROLLBACK.
     pub broken: Option<Broken>,
     pub statements: BTreeMap<u32, Prepared>,
@@ -220,10 +201,6 @@ pub struct State {
     pub successor: Option<Rc<Bucket>>,
     /// Of the running statement, if it has a time limit.
     pub timer: Option<Box<Timer>>,
-    /// The running statement is planned again if its keyspace's routing changes while it is held.
-    pub may_replan: bool,
-    /// Its transaction or statement has used shards that are being moved, so a switch waits for it. All participants share it.
-    pub uses_moving_shards: Rc<Cell<bool>>,
     /// Its binary log is that of its keyspace, from all replica sets.
     pub reads_keyspace_log: bool,
     /// Its session holds another connection and can do without this one. If all sessions waited for a second one, none would get it.
@@ -241,23 +218,15 @@ impl State {
         Self {
             id,
             process,
-            capabilities: Capabilities::NONE,
-            collation: 0,
             user: String::new(),
-            account: None,
+            common: CommonState::default(),
             keyspace_account: None,
-            database: None,
-            settings: Rc::new(Settings::new()),
             chooses_reports: false,
-            variables: Variables::default(),
-            insert_id: LastInsertId::new(0),
             status: ServerStatus::AUTOCOMMIT,
             may_have_ended: false,
-            lex: LexOptions::default(),
             pins: Pins::default(),
             answered: 0,
             was_at_replica: false,
-            written: Writes::default(),
             broken: None,
             statements: BTreeMap::new(),
             named_statements: BTreeMap::new(),
@@ -269,8 +238,6 @@ impl State {
             replica: None,
             successor: None,
             timer: None,
-            may_replan: false,
-            uses_moving_shards: Rc::default(),
             reads_keyspace_log: false,
             waits_briefly: false,
             has_written: false,
@@ -310,17 +277,7 @@ impl State {
 
     /// Takes over what holds for the whole session, from where its client is served.
     pub fn follow(&mut self, main: &Self) {
-        self.capabilities = main.capabilities;
-        self.collation = main.collation;
-        self.account.clone_from(&main.account);
-        self.database.clone_from(&main.database);
-        self.settings = Rc::clone(&main.settings);
-        self.variables = main.variables;
-        self.insert_id = Rc::clone(&main.insert_id);
-        self.lex = main.lex;
-        self.may_replan = main.may_replan;
-        self.uses_moving_shards = Rc::clone(&main.uses_moving_shards);
-        self.written = Rc::clone(&main.written);
+        self.common.clone_from(&main.common);
         self.aimed.clear();
         if !self.is_in_transaction() {
             self.status = main.status.without(ServerStatus::IN_TRANSACTION);
@@ -331,18 +288,18 @@ impl State {
     pub fn set_collation(&mut self, id: u8) {
         let known = collation::by_id(id).map(|known| (id, known.character_set));
         let (id, character_set) = known.unwrap_or((collation::OF_SERVER, "utf8mb4"));
-        self.collation = id;
-        self.lex = LexOptions::default();
-        self.lex.charset = ClientCharset::from_name(character_set.as_bytes());
+        self.common.collation = id;
+        self.common.lex = LexOptions::default();
+        self.common.lex.charset = ClientCharset::from_name(character_set.as_bytes());
     }
 
     /// As a server does it: after a fresh handshake, with the database kept and the server's own character set instead of the
     /// handshake's. The lease is the caller's to take first. What it wrote stays: pools reset a connection between a write and its read.
     pub fn reset(&mut self) {
-        self.settings = Rc::new(Settings::new());
+        self.common.settings = Rc::new(Settings::new());
         self.chooses_reports = false;
-        self.variables = Variables::default();
-        self.insert_id = LastInsertId::new(0);
+        self.common.variables = Variables::default();
+        self.common.insert_id = LastInsertId::new(0);
         self.status = ServerStatus::AUTOCOMMIT;
         self.may_have_ended = false;
         self.has_written = false;
@@ -365,9 +322,9 @@ impl State {
     /// The name of the character set in which its client writes.
     #[must_use]
     pub fn charset(&self) -> String {
-        let told = self.settings.get(&b"character_set_client"[..]);
+        let told = self.setting(b"character_set_client");
         let of_collation = || {
-            let known = collation::by_id(self.collation);
+            let known = collation::by_id(self.common.collation);
             known
                 .map_or("utf8mb4", |known| known.character_set)
                 .to_owned()
@@ -378,7 +335,7 @@ impl State {
     /// How its `sql_mode` groups operators.
     #[must_use]
     pub fn modes(&self) -> Modes {
-        let sql_mode = self.settings.get(&b"sql_mode"[..]);
+        let sql_mode = self.setting(b"sql_mode");
         sql_mode.map_or_else(Modes::default, |it| Modes::of_sql_mode(it))
     }
 
@@ -392,10 +349,15 @@ impl State {
         })
     }
 
+    #[must_use]
+    pub fn database(&self) -> Option<&Database> {
+        self.common.database.as_ref()
+    }
+
     /// The name of its database; empty without one.
     #[must_use]
     pub fn database_name(&self) -> &str {
-        self.database.as_ref().map_or("", Database::name)
+        self.database().map_or("", Database::name)
     }
 
     /// What every statement gets but the one that ends the transaction.
@@ -441,19 +403,22 @@ impl State {
         self.has_setting(b"completion_type", b"CHAIN")
     }
 
+    /// The value of a system variable, if the session has set it.
+    #[must_use]
+    pub fn setting(&self, name: &[u8]) -> Option<&Vec<u8>> {
+        self.common.settings.get(name)
+    }
+
     /// Whether the session has set a system variable to this value.
     #[must_use]
     pub fn has_setting(&self, name: &[u8], value: &[u8]) -> bool {
-        self.settings.get(name).is_some_and(|it| it == value)
+        self.setting(name).is_some_and(|it| it == value)
     }
 
     /// The value of a numeric system variable, if the session has set it.
     #[must_use]
     pub fn number_setting(&self, name: &[u8]) -> Option<u64> {
-        std::str::from_utf8(self.settings.get(name)?)
-            .ok()?
-            .parse()
-            .ok()
+        std::str::from_utf8(self.setting(name)?).ok()?.parse().ok()
     }
 
     /// So many rows a query without LIMIT gives at most.
@@ -557,7 +522,7 @@ impl State {
     /// `None` until the client has logged in.
     #[must_use]
     pub fn known_user(&self) -> Option<&Arc<Known>> {
-        self.account.as_ref().map(|account| &account.user)
+        self.common.account.as_ref().map(|account| &account.user)
     }
 
     /// Whether the user may see and end what others run.
@@ -571,21 +536,31 @@ impl State {
     #[must_use]
     pub fn is_of_file(&self, now: &RoutingSnapshot) -> bool {
         let lacks = |snapshot: &RoutingSnapshot| snapshot.user(&self.user).is_none();
-        lacks(now) && self.account.as_ref().is_none_or(|it| lacks(&it.snapshot))
+        lacks(now)
+            && self
+                .common
+                .account
+                .as_ref()
+                .is_none_or(|it| lacks(&it.snapshot))
     }
 
     /// The role that its database names.
     #[must_use]
     pub fn role(&self) -> Role {
-        match &self.database {
+        match &self.common.database {
             Some(Database::Keyspace { role, .. } | Database::Shard { role, .. }) => *role,
             _ => Role::Primary,
         }
     }
 
+    #[must_use]
+    pub fn has_capability(&self, capability: Capabilities) -> bool {
+        self.common.capabilities.contains(capability)
+    }
+
     /// The flags that a connection for this session must have.
     #[must_use]
     pub fn shared_capabilities(&self) -> Capabilities {
-        self.capabilities & SHARED_CAPABILITIES
+        self.common.capabilities & SHARED_CAPABILITIES
     }
 }

@@ -74,13 +74,13 @@ impl Transaction {
     ) -> Result<Summary, Failure> {
         let is_at_lock_holder = self.place_lock(worker, own, request)?;
         // A lookup row without its owner changes no answer, so lookups do not count as a second writer.
-        let is_single = own.variables.transaction_mode == Some(Mode::Single)
+        let is_single = own.common.variables.transaction_mode == Some(Mode::Single)
             && self.lookups == Lookups::Outside;
         if is_single {
             self.check_writer(own, request)?;
         }
         if !own.is_in_transaction() {
-            self.characteristics.follow_session(&own.settings);
+            self.characteristics.follow_session(&own.common.settings);
         }
         let is_unused = self.is_unused(own);
         let was_unused = is_unused || !own.is_in_transaction();
@@ -106,9 +106,9 @@ impl Transaction {
         let is_done = result.as_ref().is_ok_and(|it| it.error.is_none());
         if is_done
             && request.traits.contains(Traits::NEXT_TRANSACTION)
-            && let Some(sql) = request.sql(own.capabilities)
+            && let Some(sql) = request.sql(own.common.capabilities)
         {
-            self.characteristics.follow_session(&own.settings);
+            self.characteristics.follow_session(&own.common.settings);
             self.characteristics.choose(sql);
         }
         self.note_start(worker, own, request, was_unused, is_done);
@@ -141,7 +141,7 @@ impl Transaction {
     pub fn has_default_isolation(&self, own: &State) -> bool {
         let level = self
             .characteristics
-            .session_level(&own.settings, own.is_in_transaction());
+            .session_level(&own.common.settings, own.is_in_transaction());
         level == b"REPEATABLE-READ" && !self.characteristics.is_chosen()
     }
 
@@ -149,7 +149,7 @@ impl Transaction {
     #[must_use]
     pub fn is_below_repeatable_read(&self, own: &State) -> bool {
         self.characteristics
-            .is_below_repeatable_read(&own.settings, own.is_in_transaction())
+            .is_below_repeatable_read(&own.common.settings, own.is_in_transaction())
     }
 
     /// Whether statements go to the side connections of [`Lookups::Uncommitted`] now.

@@ -34,7 +34,7 @@ impl Admission<'_> {
         named: &[String],
         sql: &[u8],
     ) -> Result<(), RouterError> {
-        let (snapshot, options) = (self.worker.topology.load(), &self.state.lex);
+        let (snapshot, options) = (self.worker.topology.load(), &self.state.common.lex);
         let keyspaces = named
             .iter()
             .map(String::as_str)
@@ -82,7 +82,7 @@ impl Admission<'_> {
         }
         let decoded = decode(sql, &self.state.charset());
         let (sql, case) = (decoded.as_bytes(), NameCase::Insensitive);
-        let options = self.state.lex.for_utf8();
+        let options = self.state.common.lex.for_utf8();
         for statement in vt_sql::statements(sql, &options) {
             if !matches!(statement.kind, vt_sql::Kind::Ddl)
                 || statement.traits.contains(vt_sql::Traits::TEMPORARY_TABLE)

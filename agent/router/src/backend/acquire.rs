@@ -156,7 +156,7 @@ async fn check_reads(
     }
     if !may_go_to_primary(state, request) {
         let replica_set = lease.place.replica_set.to_string();
-        let waited_ms = state.variables.read_wait(&worker.reads).as_millis() as u64;
+        let waited_ms = state.common.variables.read_wait(&worker.reads).as_millis() as u64;
         keep_if_whole(worker, state, lease.connection, lease.place);
         return Err(RouterError::ReplicaBehind {
             replica_set,
@@ -194,7 +194,7 @@ async fn keep_lease(
     let may_finish = in_transaction || finishes_lock(worker, state, &lease, resolution);
     // A sequence or another replica set may have made the newest number.
     let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
-        && !lease.connection.insert_id.is_for(&state.insert_id);
+        && !lease.connection.insert_id.is_for(&state.common.insert_id);
     let (replica_set, schema) = match resolution {
         Resolution::Ready(place) if is_outdated(state, &lease, place, request) => {
             return Ok(Kept::No);
@@ -302,11 +302,11 @@ async fn turn(
 fn wanted<'a>(state: &'a State, place: &'a Place) -> Wanted<'a> {
     Wanted {
         session: state.id,
-        collation: state.collation,
-        settings: &state.settings,
+        collation: state.common.collation,
+        settings: &state.common.settings,
         schema: place.schema.as_ref(),
         capabilities: state.shared_capabilities(),
-        insert_id: &state.insert_id,
+        insert_id: &state.common.insert_id,
         is_held: false,
     }
 }

@@ -210,7 +210,7 @@ impl Parts<'_, '_> {
                 replace_ids(&mut prelude, in_use.id).map_err(malformed)?;
             }
             if !in_use.knows_types {
-                insert_types(&mut request.wire, statement, self.state.capabilities)
+                insert_types(&mut request.wire, statement, self.state.common.capabilities)
                     .map_err(malformed)?;
                 let statements = &mut self.connection.statements;
                 statements.bind(in_use.number, &statement.types);
@@ -262,7 +262,7 @@ impl Parts<'_, '_> {
     /// another way since or the connection is elsewhere, anew.
     fn name_content(&mut self, id: u32) -> u64 {
         let mut contents = self.worker.pool.contents.borrow_mut();
-        let settings = &self.state.settings;
+        let settings = &self.state.common.settings;
         let schema = &self.connection.schema;
         let Some(statement) = self.state.statements.get(&id) else {
             let named = contents.name_apart(Rc::clone(settings), schema.clone());
@@ -274,7 +274,7 @@ impl Parts<'_, '_> {
                 prepare_wire: Rc::clone(&statement.prepare_wire),
                 schema: schema.clone(),
                 settings: Rc::clone(settings),
-                collation: self.state.collation,
+                collation: self.state.common.collation,
             }),
         };
         if self.is_under_cursor(named.number, id) {

@@ -19,7 +19,7 @@ const COM_QUERY: u8 = 3;
 /// A COM_QUERY of which nothing is known.
 pub fn plain_request(sql: &[u8], state: &State) -> Request {
     let mut payload = vec![COM_QUERY];
-    if state.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+    if state.has_capability(Capabilities::QUERY_ATTRIBUTES) {
         // No attributes, in one set.
         payload.extend([0, 1]);
     }
@@ -32,7 +32,7 @@ pub fn plain_request(sql: &[u8], state: &State) -> Request {
 /// A COM_QUERY as the session's client would send it.
 pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
     let mut request = plain_request(sql, state);
-    request.describe(analyse(sql, &state.lex)?);
+    request.describe(analyse(sql, &state.common.lex)?);
     Ok(request)
 }
 

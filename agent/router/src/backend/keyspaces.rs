@@ -24,7 +24,7 @@ impl Worker {
             return None;
         }
         let snapshot = self.topology.load();
-        let own = match &state.database {
+        let own = match state.database() {
             Some(Database::Keyspace { name, .. }) => Some(name.as_str()),
             Some(Database::Shard {
                 keyspace, range, ..

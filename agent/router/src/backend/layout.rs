@@ -32,9 +32,11 @@ pub fn replan_for(
     code: ErrorCode,
     message: &[u8],
 ) -> Option<RouterError> {
-    let account = state.account.as_ref().filter(|_| {
-        [NO_SUCH_TABLE, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code) && state.may_replan
-    })?;
+    let may_be_switch = [NO_SUCH_TABLE, BAD_DATABASE, SCHEMA_READ_ONLY].contains(&code);
+    let account = state
+        .common
+        .account_for_replan()
+        .filter(|_| may_be_switch)?;
     let now = worker.topology.load();
     let mut moving = now.keyspaces.iter().filter(|it| match code {
         SCHEMA_READ_ONLY => it.moving().is_some(),
@@ -52,7 +54,7 @@ pub fn check_request(
     now: &RoutingSnapshot,
 ) -> Result<(), RouterError> {
     let is_unplanned = request.target.is_none() && request.ends_transaction.is_none();
-    let Some(account) = state.account.as_ref().filter(|_| is_unplanned) else {
+    let Some(account) = state.common.account.as_ref().filter(|_| is_unplanned) else {
         return Ok(());
     };
     let named = request
@@ -64,7 +66,7 @@ pub fn check_request(
         has_switched(&account.snapshot, it)
             || state.is_in_transaction() && !it.handovers_since(&account.snapshot).is_empty()
     }) {
-        Some(keyspace) if state.may_replan => {
+        Some(keyspace) if state.common.may_replan => {
             Err(RouterError::RoutingChanged(keyspace.name.to_string()))
         }
         Some(keyspace) => Err(WorkflowError::SwitchedInStatement(keyspace.name.to_string()).into()),

@@ -42,17 +42,17 @@ pub async fn wait_for_shards(
 ) -> Result<(), RouterError> {
     let (mut changes, mut place) = (worker.topology.subscribe(), None);
     // The switch waits for a transaction that uses the shards already.
-    while !state.uses_moving_shards.get() {
+    while !state.common.uses_moving_shards.get() {
         let snapshot = worker.topology.load();
         let Some(keyspace) = moving_keyspace(&snapshot, request) else {
             break;
         };
-        let planned = state.account.as_ref().filter(|_| state.may_replan);
+        let planned = state.common.account_for_replan();
         if planned.is_some_and(|it| !keyspace.handovers_since(&it.snapshot).is_empty()) {
             return Err(RouterError::RoutingChanged(keyspace.name.to_string()));
         }
         if planned.is_none() || !keyspace.moving().is_some_and(|it| it.holds_moving) {
-            state.uses_moving_shards.set(true);
+            state.common.uses_moving_shards.set(true);
             break;
         }
         let place = match &mut place {

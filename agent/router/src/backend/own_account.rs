@@ -40,7 +40,7 @@ impl<'a> OwnAccount<'a> {
     #[must_use]
     pub fn session(self) -> State {
         let mut state = State::beside(self.process.id.into(), self.process);
-        state.capabilities = Capabilities::PROTOCOL_41;
+        state.common.capabilities = Capabilities::PROTOCOL_41;
         state.set_collation(collation::OF_SERVER);
         state
     }
@@ -76,7 +76,7 @@ impl<'a> OwnAccount<'a> {
             schema: part.schema.as_str().into(),
         };
         // By default, a server shows AUTO_INCREMENT counters that are up to a day old.
-        state.settings =
+        state.common.settings =
             Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());
         let mut request = request(&part.text.bytes, &state)?;
         // Nothing stays on the connection that the next statement would have to remove.

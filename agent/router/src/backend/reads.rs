@@ -92,7 +92,12 @@ pub fn awaited(state: &State, request: &Request, place: &Place) -> Option<Writte
         Sight::WithTemporaryTables => state.is_bound(),
         Sight::All => true,
     };
-    let written = state.written.borrow().get(&place.replica_set).cloned();
+    let written = state
+        .common
+        .written
+        .borrow()
+        .get(&place.replica_set)
+        .cloned();
     written.filter(|_| sees && !state.is_in_transaction())
 }
 
@@ -115,7 +120,7 @@ pub async fn has_own_writes(
         return Ok(true);
     };
     let endpoint = lease.place.endpoint();
-    let wait = state.variables.read_wait(&worker.reads);
+    let wait = state.common.variables.read_wait(&worker.reads);
     // To ask would make the server forget what the statement wants to know of the one before, which has waited already.
     let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
         && state.is_counted_by(&lease.connection);

@@ -276,7 +276,7 @@ impl Relay<'_, '_> {
                     if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
                 {
                     if self.state.record(ok.session_state, &self.place.replica_set) {
-                        self.connection.settings = std::rc::Rc::clone(&self.state.settings);
+                        self.connection.settings = std::rc::Rc::clone(&self.state.common.settings);
                     }
                     changed = told(&ok, ends_rows, self.state);
                 }
@@ -379,7 +379,7 @@ impl Relay<'_, '_> {
 
     /// A server that asks without having been asked for it gets nothing.
     fn check_upload(&self) -> Result<(), Malformed> {
-        let is_able = self.state.capabilities.contains(Capabilities::LOCAL_FILES);
+        let is_able = self.state.has_capability(Capabilities::LOCAL_FILES);
         match self.uploads && is_able {
             true => Ok(()),
             false => Err(Malformed("unexpected request for a LOCAL INFILE file")),
@@ -529,7 +529,7 @@ pub async fn given_up(worker: &Worker, place: &Place) {
 /// The OK as the client shall have it, where that is not as it came: without tracker data for one that does not understand them,
 /// without what one did not ask for.
 fn told(ok: &OkPacket<'_>, ends_rows: bool, state: &State) -> Option<Vec<u8>> {
-    let client = state.capabilities;
+    let client = state.common.capabilities;
     let kept = match client.contains(Capabilities::SESSION_TRACK) {
         true => session_track::wanted(ok.session_state, |change| state.wants(change))?,
         false => Vec::new(),

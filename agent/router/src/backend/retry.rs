@@ -151,7 +151,7 @@ pub async fn wait(
 
 /// Fails if the statement's SQL or target may be outdated: they were chosen when its command began.
 fn check_routing(worker: &Worker, state: &State, request: &Request) -> Result<(), RouterError> {
-    let Some(account) = state.account.as_ref().filter(|_| state.may_replan) else {
+    let Some(account) = state.common.account_for_replan() else {
         return Ok(());
     };
     let (before, now) = (&account.snapshot, worker.topology.load());

@@ -106,7 +106,7 @@ pub fn resolve(
         endpoint: server.endpoint,
         purpose: server.purpose,
         capabilities: state.shared_capabilities(),
-        collation: state.collation,
+        collation: state.common.collation,
         has_schema: schema.is_some(),
     };
     let is_slowed = kind.is_none() && set.state == ServingState::Slowed;
@@ -172,7 +172,7 @@ fn remember(state: &mut State, request: &Request, place: &Rc<Place>) {
 
 fn has_keyspace(state: &State) -> bool {
     matches!(
-        state.database,
+        state.common.database,
         Some(Database::Keyspace { .. } | Database::Shard { .. })
     )
 }
@@ -228,7 +228,7 @@ type Found<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
 
 /// Whether the session's own keyspace has shards, or may have.
 fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
-    match &state.database {
+    match state.database() {
         Some(Database::Keyspace { name, .. }) => snapshot.keyspace(name).is_none_or(is_sharded),
         Some(Database::Shard {
             keyspace, range, ..
@@ -244,7 +244,7 @@ pub fn find_set<'a>(
     request: &'a Request,
 ) -> Result<Found<'a>, RouterError> {
     let Some(target) = &request.target else {
-        let (set, schema) = find_replica_set(snapshot, state.database.as_ref(), &request.schemas)?;
+        let (set, schema) = find_replica_set(snapshot, state.database(), &request.schemas)?;
         let held = held_set(state, request).filter(|_| !needs_keyspace(snapshot, state, request));
         let held = held.and_then(|name| snapshot.replica_set(name));
         return Ok((held.unwrap_or(set), schema));
@@ -374,7 +374,7 @@ fn replica(
     set: &ReplicaSetRoute,
     kind: TabletKind,
 ) -> Option<Server> {
-    let lag_max = state.variables.replica_lag_max_ms(&worker.reads);
+    let lag_max = state.common.variables.replica_lag_max_ms(&worker.reads);
     let fit: Vec<Candidate<'_>> = set
         .replicas
         .iter()

@@ -126,7 +126,8 @@ pub fn settle(
             .with(ServerStatus::NO_BACKSLASH_ESCAPES)
             .with(ServerStatus::IN_TRANSACTION_READONLY);
         state.status = ServerStatus(summary.status.0 & kept.0);
-        state.lex.no_backslash_escapes = state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
+        state.common.lex.no_backslash_escapes =
+            state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
         state.may_have_ended = false;
         // No text is sent while the client has to hear of a transaction that is gone, but one that begins with ROLLBACK.
         if request.answer == Answer::Results {
@@ -140,21 +141,21 @@ pub fn settle(
     if summary.last_insert_id != 0 && !request.keeps_insert_id
         || request.traits.intersects(Traits::SETS_LAST_INSERT_ID)
     {
-        connection.insert_id = state.insert_id.change(summary.last_insert_id);
+        connection.insert_id = state.common.insert_id.change(summary.last_insert_id);
     }
     note_writes(state, request, summary);
     let had_state = state.pins.state;
     pin(state, request, summary);
     // After UNLOCK TABLES on another replica set, the session must be able to return to its own keyspace.
     if place.schema.is_none()
-        && state.database.is_some()
+        && state.common.database.is_some()
         && summary.error.is_none()
         && request.committing_kind(state) == Some(Kind::LockTables)
     {
         state.pins.state = had_state;
     }
     if state.chooses_reports && state.note_autocommit() {
-        connection.settings = Rc::clone(&state.settings);
+        connection.settings = Rc::clone(&state.common.settings);
     }
     // Whether the session lost more than a connection, its next statement finds out.
     keep_if_whole(worker, state, connection, place);
@@ -233,7 +234,7 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
     }
     let is_counted = request.lock.as_ref().is_some_and(|change| {
         // Under this limit a server calls no function, in DO either.
-        let limit = state.settings.get(&b"sql_select_limit"[..]);
+        let limit = state.setting(b"sql_select_limit");
         let has_run = !is_error && limit.is_none_or(|it| it != b"0");
         state.pins.locks.note(change, has_run)
     });
@@ -265,7 +266,7 @@ pub fn release(worker: &Worker, state: &mut State) {
         return;
     }
     let pool = Rc::clone(&worker.pool);
-    let collation = state.collation;
+    let collation = state.common.collation;
     tokio::task::spawn_local(async move {
         if align::reset(&mut connection, collation).await.is_ok() {
             pool.put_back(&place.bucket, connection);

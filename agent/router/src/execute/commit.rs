@@ -30,7 +30,7 @@ impl Executor<'_> {
             return result.map(|_| answer);
         }
         if self.transaction.has_open_part(self.state)
-            && let Some(sql) = request.sql(self.state.capabilities)
+            && let Some(sql) = request.sql(self.state.common.capabilities)
             && let Err(failure) = self.check_syntax(sql).await
         {
             if request.ends_transaction.is_some() {
@@ -90,10 +90,10 @@ impl Executor<'_> {
 
     /// Fails with the server's error if it cannot parse the first statement of `sql`.
     pub async fn check_syntax(&mut self, sql: &[u8]) -> Result<(), Failure> {
-        if is_usual(sql, &self.state.lex) {
+        if is_usual(sql, &self.state.common.lex) {
             return Ok(());
         }
-        let end = vt_sql::classify(sql, &self.state.lex)
+        let end = vt_sql::classify(sql, &self.state.common.lex)
             .rest
             .unwrap_or(sql.len());
         let statement = self.here(&sql[..end]);
@@ -114,7 +114,7 @@ impl Executor<'_> {
         what: Savepoint,
     ) -> Result<Vec<u8>, Failure> {
         let sql = request
-            .sql(self.state.capabilities)
+            .sql(self.state.common.capabilities)
             .unwrap_or_default()
             .to_vec();
         request.target = self.state.lease_target();

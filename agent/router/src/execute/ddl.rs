@@ -80,7 +80,7 @@ impl DdlPlanner<'_> {
         else {
             return Ok(None);
         };
-        let names = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+        let names = Lexer::new(sql, &self.state.common.lex).filter(|it| it.kind.is_name());
         let names: Vec<_> = names.map(|it| it.span.name_of(sql)).collect();
         let is_status = names
             .get(1)
@@ -135,11 +135,11 @@ impl DdlPlanner<'_> {
             RouterError::construct(what)
         };
         let home = catalog.home().ok_or_else(several)?;
-        let read = Definition::read(sql, &self.state.lex, home.keyspace, home.vschema);
+        let read = Definition::read(sql, &self.state.common.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
         // Each shard would look such a table up in its own schema.
         if definition.has_unqualified_table && home.keyspace != self.state.database_name() {
-            return Err(match self.state.database {
+            return Err(match self.state.common.database {
                 Some(_) => several(),
                 None => RouterError::NoDatabase,
             });
@@ -152,7 +152,7 @@ impl DdlPlanner<'_> {
         let shards = &home.shards[..if is_temporary { 1 } else { home.shards.len() }];
         if shards.iter().any(|it| it.set != shards[0].set)
             && (traits.contains(Traits::READS_USER_VARIABLE)
-                || has_variable_in_trigger(sql, &self.state.lex))
+                || has_variable_in_trigger(sql, &self.state.common.lex))
         {
             let what =
                 "user variables in DDL, because only one replica set has them; use literal values";
@@ -183,7 +183,7 @@ impl DdlPlanner<'_> {
 
 /// Runs DDL that the router has written as a client would.
 pub async fn run_own_ddl(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
-    let analysis = analyse(sql, &executor.state.lex)?;
+    let analysis = analyse(sql, &executor.state.common.lex)?;
     let catalog = executor
         .worker
         .catalog_for(executor.state, &analysis.schemas, true);
@@ -307,7 +307,7 @@ impl DdlRun<'_, '_> {
             sums::add(&mut sum, result, is_copy);
         }
         let (state, mut answer) = (&self.executor.state, Vec::new());
-        sum.put(&mut answer, 1, state.status, state.capabilities);
+        sum.put(&mut answer, 1, state.status, state.common.capabilities);
         Ok(answer)
     }
 }

@@ -104,12 +104,12 @@ impl Describer<'_, '_> {
         {
             return Ok(None);
         }
-        if let Some(known) =
-            self.executor
-                .worker
-                .catalog
-                .origins(catalog, sql, &self.executor.state.lex, None)
-        {
+        if let Some(known) = self.executor.worker.catalog.origins(
+            catalog,
+            sql,
+            &self.executor.state.common.lex,
+            None,
+        ) {
             return Ok(Some(known));
         }
         let Ok(Some(text)) = self.shape(catalog, analysis, sql).await else {
@@ -141,7 +141,7 @@ impl Describer<'_, '_> {
         self.executor.worker.catalog.origins(
             catalog,
             sql,
-            &self.executor.state.lex,
+            &self.executor.state.common.lex,
             Some(&origins),
         );
         Ok(Some(origins))

@@ -24,7 +24,7 @@ impl Executor<'_> {
     ) -> Result<(), Failure> {
         let (own, calls) = (
             self.state.database_name(),
-            called_functions(sql, &self.state.lex),
+            called_functions(sql, &self.state.common.lex),
         );
         // A server looks a function up in the schema of its connection, which has to be a shard of the session's keyspace.
         let is_at_home = catalog.home().is_some_and(|it| it.keyspace == own)

@@ -32,7 +32,7 @@ impl Context {
         if self.limits.is_some() {
             return Ok(());
         }
-        let mut directives = Directives::find(sql, &state.lex);
+        let mut directives = Directives::find(sql, &state.common.lex);
         if let Some(wrong) = directives.wrong.pop() {
             return Err(RouterError::WrongDirective(wrong));
         }
@@ -40,6 +40,7 @@ impl Context {
             .query_timeout_ms
             .map(|it| (it, "QUERY_TIMEOUT_MS"));
         let of_session = state
+            .common
             .variables
             .query_timeout_ms
             .map(|it| (it, "query_timeout"));
@@ -65,7 +66,7 @@ impl Context {
         catalog: &mut StatementCatalog,
     ) {
         let directives = self.limits.as_ref().map(|it| &it.directives);
-        catalog.may_scatter = !state.variables.no_scatter(&worker.reads)
+        catalog.may_scatter = !state.common.variables.no_scatter(&worker.reads)
             || directives.is_some_and(|it| it.allow_scatter);
         // Fetched rows travel inside one statement, so nothing lifts the limit of a packet.
         let (usual, packet) = (shared.shipped_bytes_max, shared.packet_length_max);
@@ -112,5 +113,5 @@ impl Context {
 
 /// Whether a query with these traits has limits of its own.
 pub fn has_limits(state: &State, traits: Traits) -> bool {
-    traits.intersects(Traits::DIRECTIVES) || state.variables.query_timeout_ms.is_some()
+    traits.intersects(Traits::DIRECTIVES) || state.common.variables.query_timeout_ms.is_some()
 }

@@ -42,12 +42,8 @@ pub(super) async fn load_data(
     sequence: u8,
 ) -> Result<Reply, Failure> {
     check_name_charset(executor.state, sql)?;
-    let mut load = LoadData::parse(sql, &executor.state.lex)?;
-    if !executor
-        .state
-        .capabilities
-        .contains(Capabilities::LOCAL_FILES)
-    {
+    let mut load = LoadData::parse(sql, &executor.state.common.lex)?;
+    if !executor.state.has_capability(Capabilities::LOCAL_FILES) {
         return Err(Failure::Answer(RouterError::of_server(
             LOCAL_FILES_DISABLED,
             b"42000",

@@ -33,8 +33,8 @@ impl ConsistentSnapshot<'_, '_> {
         kind: &Kind,
         sql: &[u8],
     ) -> Result<Changes, Failure> {
-        let words =
-            Lexer::new(sql, &self.executor.state.lex).filter(|it| it.kind == TokenKind::Word);
+        let words = Lexer::new(sql, &self.executor.state.common.lex)
+            .filter(|it| it.kind == TokenKind::Word);
         let words: Vec<&[u8]> = words.map(|it| it.span.of(sql)).collect();
         let count = |word: &str| {
             words
@@ -102,7 +102,7 @@ impl ConsistentSnapshot<'_, '_> {
         let mut first = match needs_gates {
             true => self
                 .executor
-                .here(without_snapshot(begin, &self.executor.state.lex)),
+                .here(without_snapshot(begin, &self.executor.state.common.lex)),
             false => self.executor.here(begin),
         };
         if !self.executor.state.is_bound() {

@@ -51,7 +51,7 @@ impl MetadataQuery {
             schema: &shard.schema,
             shards: &all,
         };
-        let text = rewrite(sql, &state.lex, state.modes(), &place);
+        let text = rewrite(sql, &state.common.lex, state.modes(), &place);
         let text = text.map_err(RouterError::OverShards)?;
         let kind = &analysis.first.kind;
         let is_it = |name: &String| name.eq_ignore_ascii_case(INFORMATION_SCHEMA);

@@ -163,12 +163,12 @@ impl Executor<'_> {
             return Ok(Planned::of(Route::Anywhere));
         }
         if let Some(query) = variables::as_query(statement, sql) {
-            let statement = classify(&query, &self.state.lex);
+            let statement = classify(&query, &self.state.common.lex);
             let plan = self.plan_rows(catalog, &statement, &query).await?;
             return Ok(Planned::Rows(plan));
         }
         if !is_query(&statement.kind) {
-            let word = first_word(sql, &self.state.lex);
+            let word = first_word(sql, &self.state.common.lex);
             return refuse(&unsupported(&statement.kind, &word));
         }
         let plan = self.plan_rows(catalog, statement, sql).await?;
@@ -230,7 +230,7 @@ impl Executor<'_> {
             // Its functions are checked each time.
             route if self.context.has_checked_functions => route,
             Route::One(part) if plan.fetches.is_empty() && plan.rows_expected.is_none() => {
-                let dialect = (&self.state.lex, self.state.modes());
+                let dialect = (&self.state.common.lex, self.state.modes());
                 self.worker.catalog.keep(catalog, sql, dialect, &part);
                 Route::One(part)
             }
@@ -289,7 +289,7 @@ impl Executor<'_> {
 
     /// Plans a statement that the router has written as a client would.
     pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
-        let analysis = analyse(sql, &self.state.lex)?;
+        let analysis = analyse(sql, &self.state.common.lex)?;
         let Some(mut catalog) = self.catalog_for(&analysis) else {
             return Ok(Plan::of(Route::Anywhere));
         };
@@ -306,7 +306,7 @@ impl Executor<'_> {
         self.worker
             .catalog
             .add_sources(catalog, &self.worker.topology.load());
-        let increment = self.state.settings.get(&b"div_precision_increment"[..]);
+        let increment = self.state.setting(b"div_precision_increment");
         catalog
             .memory
             .get_or_insert_with(|| self.shared.memory.share().into());
@@ -320,7 +320,7 @@ impl Executor<'_> {
             increment: spacing(b"auto_increment_increment"),
             offset: spacing(b"auto_increment_offset"),
         };
-        let mode = self.state.settings.get(&b"sql_mode"[..]);
+        let mode = self.state.setting(b"sql_mode");
         catalog.is_strict = mode.is_none_or(|it| it.windows(7).any(|it| it == b"STRICT_"));
         catalog
             .temporary_tables

@@ -72,7 +72,7 @@ fn end_span(
     if let Some(name) = digest.and_then(|digest| worker.digests.name(digest)) {
         span.text = name.text;
     }
-    span.lex = state.lex;
+    span.lex = state.common.lex;
     span.database = state.database_name().to_owned();
     sampler.tracing.outlet.put(*span);
 }

@@ -34,7 +34,7 @@ impl Executor<'_> {
     pub(super) fn target_of(&self, part: &Part) -> Result<Target, RouterError> {
         let mut target = self.worker.catalog.home(part.set, &part.schema)?;
         // Plans name tables with their schemas. The statements of a session that targets shards do not.
-        if matches!(self.state.database, Some(Database::Shard { .. })) {
+        if matches!(self.state.common.database, Some(Database::Shard { .. })) {
             target.schema = part.schema.as_str().into();
         }
         Ok(target)
@@ -74,7 +74,7 @@ impl Executor<'_> {
         let (id, sql) = (self.state.take_statement_id(), &statement.sql[..]);
         let mut wire = Vec::with_capacity(sql.len() + HEADER_LENGTH + 1);
         put_packet(&mut wire, 0, &[&[COM_STMT_PREPARE], sql].concat());
-        let prepared = Prepared::new(&wire, self.state.lex);
+        let prepared = Prepared::new(&wire, self.state.common.lex);
         self.state.statements.insert(id, prepared);
         // No cursor, once, no values.
         let execute = [&[COM_STMT_EXECUTE][..], &id.to_le_bytes(), &[0, 1, 0, 0, 0]].concat();

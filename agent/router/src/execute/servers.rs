@@ -43,7 +43,7 @@ impl Servers for Executor<'_> {
     }
 
     fn dialect(&self) -> (LexOptions, Modes) {
-        (self.state.lex, self.state.modes())
+        (self.state.common.lex, self.state.modes())
     }
 
     fn catalog<'a>(&'a self, catalog: &'a StatementCatalog) -> &'a dyn Catalog {
@@ -295,8 +295,8 @@ impl Servers for Executor<'_> {
 
     /// With a wide connection character set, MySQL 8.0 stores the dates that arrive from another server as 0000-00-00.
     async fn check_receiver(&mut self, part: &Part, fetches: &[Fetch]) -> Result<(), Failure> {
-        let collation = self.state.settings.get(&b"collation_connection"[..]);
-        let charset = collation.or(self.state.settings.get(&b"character_set_connection"[..]));
+        let collation = self.state.setting(b"collation_connection");
+        let charset = collation.or(self.state.setting(b"character_set_connection"));
         let is_wide = |name: &Vec<u8>| WIDE_CHARSETS.iter().any(|it| name.starts_with(it));
         if !charset.is_some_and(is_wide) {
             return Ok(());
@@ -357,7 +357,8 @@ impl Executor<'_> {
         let target = match part {
             Some(part) => Some(self.target_of(part)?),
             None => {
-                let named = unsharded_target(self.worker, &analyse(&sql, &self.state.lex)?.schemas);
+                let named =
+                    unsharded_target(self.worker, &analyse(&sql, &self.state.common.lex)?.schemas);
                 // It may read the session's variables.
                 named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
             }

@@ -17,7 +17,7 @@ use crate::state::State;
 /// The vschema and the definitions of tables are in UTF-8, and the planner compares bytes.
 pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
     // In swe7, some ASCII bytes are other letters.
-    if sql.is_ascii() && state.lex.charset != ClientCharset::Other {
+    if sql.is_ascii() && state.common.lex.charset != ClientCharset::Other {
         return Ok(());
     }
     let charset = state.charset();
@@ -25,7 +25,7 @@ pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
         return Ok(());
     }
     let mut is_alias = false;
-    for token in Lexer::new(sql, &state.lex).filter(|it| !it.kind.is_trivia()) {
+    for token in Lexer::new(sql, &state.common.lex).filter(|it| !it.kind.is_trivia()) {
         let text = token.span.of(sql);
         if token.kind.is_name() && !is_alias && !decode(text, &charset).is_ascii() {
             return Err(Refusal::Construct(format!(
@@ -80,8 +80,8 @@ impl Executor<'_> {
             .filter(|it| *kind == Kind::Ddl || matches!(it.1.kind, TableKind::Reference { .. }));
         let is_needed = listed.any(|it| lower(it.0) != it.0)
             || *kind == Kind::Ddl && {
-                let changes = Changes::read(sql, &self.state.lex);
-                let words = Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+                let changes = Changes::read(sql, &self.state.common.lex);
+                let words = Lexer::new(sql, &self.state.common.lex).filter(|it| it.kind.is_name());
                 let mut words = words.map(|it| it.span.name_of(sql).into_owned());
                 !changes.renames.is_empty()
                     || words.any(|it| {
@@ -106,9 +106,10 @@ impl Executor<'_> {
     ) -> Result<(), Failure> {
         let ready = self.worker.catalog.rules.of(self.worker.topology.load());
         let state = &self.state;
-        for name in ready
-            .rules
-            .misspelled(sql, &state.lex, state.modes(), state.database_name())
+        for name in
+            ready
+                .rules
+                .misspelled(sql, &state.common.lex, state.modes(), state.database_name())
         {
             let keyspace = name.keyspace.as_deref().unwrap_or_default();
             if catalog.has(keyspace)

@@ -67,7 +67,7 @@ pub(super) fn plan_targeted(
         _ => {
             return refuse(&format!(
                 "{} in a session that targets several shards; USE one shard, or the keyspace",
-                first_word(sql, &planner.state.lex)
+                first_word(sql, &planner.state.common.lex)
             ));
         }
     })

@@ -44,12 +44,12 @@ impl Executor<'_> {
         }
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
-        let before = Rc::clone(&self.state.settings);
-        Rc::make_mut(&mut self.state.settings).insert(CLOCK.to_vec(), now.into_bytes());
+        let before = Rc::clone(&self.state.common.settings);
+        Rc::make_mut(&mut self.state.common.settings).insert(CLOCK.to_vec(), now.into_bytes());
         // A connection that the session keeps gets the settings only when its place is looked up again.
         self.state.forget_places();
         let done = write(self).await;
-        self.state.settings = before;
+        self.state.common.settings = before;
         self.state.forget_places();
         done
     }
@@ -99,7 +99,7 @@ impl Executor<'_> {
         let mut changes = done?;
         if let Some(first) = changes.first_number {
             changes.last_insert_id = first;
-            self.state.insert_id.change(first);
+            self.state.common.insert_id.change(first);
         }
         Ok(changes)
     }

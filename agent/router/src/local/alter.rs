@@ -23,19 +23,19 @@ use crate::state::{Database, State, variables::DdlStrategy};
 const UNREPLICATED: [&str; 2] = ["div_precision_increment", "default_week_format"];
 
 fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
-    let mut found = Divergence::find(&decode(sql, &state.charset()), &state.lex);
+    let mut found = Divergence::find(&decode(sql, &state.charset()), &state.common.lex);
     let is_unusual = UNREPLICATED
         .iter()
-        .any(|it| state.settings.contains_key(it.as_bytes()));
+        .any(|it| state.common.settings.contains_key(it.as_bytes()));
     found.retain(|it| is_unusual || !it.is_remote());
     found
 }
 
 /// The keyspace of a statement that is to run as a workflow if its table needs that.
 fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<String> {
-    let options = state.lex.for_utf8();
+    let options = state.common.lex.for_utf8();
     let change = TableChange::parse(&decode(sql, &state.charset()), &options)?;
-    let own = match &state.database {
+    let own = match state.database() {
         Some(Database::Keyspace { name, .. }) => Some(name),
         Some(Database::Shard { .. }) => return None,
         _ => None,
@@ -43,6 +43,7 @@ fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<Str
     let snapshot = worker.topology.load();
     let keyspace = snapshot.keyspace(change.schema.as_ref().or(own)?)?;
     let is_wanted = state
+        .common
         .variables
         .ddl_strategy
         .map_or(keyspace.online_ddl, |it| it != DdlStrategy::Direct);
@@ -56,8 +57,8 @@ pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
 
 /// Whether one of several statements is or may be such a one.
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
-    statements_with_text(sql, &state.lex).any(|(it, text)| {
-        match (&it.kind, source(&it, sql, &state.lex)) {
+    statements_with_text(sql, &state.common.lex).any(|(it, text)| {
+        match (&it.kind, source(&it, sql, &state.common.lex)) {
             (Kind::Set(all), _) => all
                 .iter()
                 .any(|it| UNREPLICATED.iter().any(|name| name.as_bytes() == it.name)),
@@ -95,14 +96,14 @@ impl OnlineAlter<'_, '_> {
         let Some(keyspace) = keyspace.filter(|_| self.executor.state.broken.is_none()) else {
             return Ok(None);
         };
-        let vitess = match self.executor.state.variables.ddl_strategy {
+        let vitess = match self.executor.state.common.variables.ddl_strategy {
             Some(DdlStrategy::Vitess {
                 postpones,
                 prefers_instant,
             }) => Some((postpones, prefers_instant)),
             _ => None,
         };
-        let table = defined_table(sql, &self.executor.state.lex).unwrap_or_default();
+        let table = defined_table(sql, &self.executor.state.common.lex).unwrap_or_default();
         // Neither blocks anybody who could write now.
         if self.executor.state.pins.has_table_locks || self.is_temporary(&keyspace, &table).await? {
             let reason = "it cannot copy a temporary table, or run under LOCK TABLES";
@@ -113,10 +114,8 @@ impl OnlineAlter<'_, '_> {
         let is_copyable = settings.is_some() && text.as_bytes() == sql;
         let statement = settings.unwrap_or_default().attach(&text);
         if vitess.is_none_or(|(_, prefers_instant)| prefers_instant) {
-            match Migrations::of(self.executor)
-                .method_of(&keyspace, &statement)
-                .await?
-            {
+            let migrations = Migrations::of(self.executor);
+            match migrations.method_of(&keyspace, &statement).await? {
                 Method::Online => {}
                 Method::Blocking if vitess.is_some() => {}
                 _ => return Ok(None),
@@ -150,11 +149,11 @@ impl OnlineAlter<'_, '_> {
     async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for divergence in divergences(self.executor.state, sql) {
             if self.would_diverge(&divergence, sql).await? {
-                return Err(Failure::Answer(RouterError::of_server(
+                let (code, message) = (
                     NOT_SUPPORTED_YET,
-                    sql_state(NOT_SUPPORTED_YET),
                     format!("vitrail: {}", divergence.refusal()),
-                )));
+                );
+                return Err(RouterError::of_server(code, sql_state(code), message).into());
             }
         }
         Ok(())
@@ -165,10 +164,8 @@ impl OnlineAlter<'_, '_> {
         divergence: &Divergence,
         sql: &[u8],
     ) -> Result<bool, Failure> {
-        let (worker, own) = (
-            self.executor.worker,
-            self.executor.state.database_name().to_owned(),
-        );
+        let (worker, state) = (self.executor.worker, &self.executor.state);
+        let own = state.database_name().to_owned();
         let keyspace = divergence.schema.as_ref().unwrap_or(&own).clone();
         if divergence.is_deferred || worker.topology.load().keyspace(&keyspace).is_none() {
             return Ok(divergence.is_deferred);
@@ -178,7 +175,7 @@ impl OnlineAlter<'_, '_> {
         {
             return Ok(false);
         }
-        let table = defined_table(sql, &self.executor.state.lex).unwrap_or_default();
+        let table = defined_table(sql, &self.executor.state.common.lex).unwrap_or_default();
         if self.is_temporary(&keyspace, &table).await? {
             return Ok(false);
         }

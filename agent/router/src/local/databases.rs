@@ -34,7 +34,7 @@ pub fn select_database(worker: &Worker, state: &mut State, name: &[u8]) -> Resul
     }
     state.pins.diagnostics = false;
     state.has_moved = !state.statements.is_empty();
-    state.database = Some(database);
+    state.common.database = Some(database);
     let shown = String::from_utf8_lossy(name).into_owned();
     state.process.set_database(Some(shown));
     state.forget_places();

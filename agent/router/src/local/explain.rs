@@ -12,7 +12,7 @@ use crate::state::{Role, State};
 type Facts = Vec<(&'static str, String)>;
 
 pub(super) fn explain(worker: &Worker, state: &mut State, sql: &[u8]) -> LocalReply {
-    let facts = match analyse(sql, &state.lex) {
+    let facts = match analyse(sql, &state.common.lex) {
         Ok(analysis) => facts(worker, state, analysis),
         Err(error) => vec![("plan", format!("refuse: {error}"))],
     };
@@ -67,7 +67,7 @@ fn facts(worker: &Worker, state: &mut State, analysis: Analysis) -> Facts {
         }
         Resolution::Refuse(error) => facts.push(("refused", error.to_string())),
     }
-    let wait = state.variables.read_wait(&worker.reads);
+    let wait = state.common.variables.read_wait(&worker.reads);
     if let Some(written) = written
         && !wait.is_zero()
     {

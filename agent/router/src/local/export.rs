@@ -18,13 +18,13 @@ const COUNT_PROGRAMS: &[u8] = b"SELECT \
     (SELECT COUNT(*) FROM information_schema.events WHERE event_schema = DATABASE())";
 
 pub(super) async fn show_export(worker: &Worker, state: &State) -> Result<LocalReply, Failure> {
-    let database = state.database.clone().ok_or(RouterError::NoDatabase)?;
-    Admission::new(worker, state).check_entry(&database)?;
+    let database = state.database().ok_or(RouterError::NoDatabase)?;
+    Admission::new(worker, state).check_entry(database)?;
     let snapshot = worker.topology.load();
     let unknown = || RouterError::UnknownDatabase(database.name().to_owned());
     let keyspace = snapshot.keyspace(database.name()).ok_or_else(unknown)?;
     let mut shards = Vec::from_iter(&keyspace.shards);
-    if let Database::Shard { range, .. } = &database
+    if let Database::Shard { range, .. } = database
         && shards.iter().any(|it| it.range == *range)
     {
         shards.retain(|it| it.range == *range);
@@ -33,7 +33,7 @@ pub(super) async fn show_export(worker: &Worker, state: &State) -> Result<LocalR
     let (role, mut state) = (state.role(), OwnAccount::of(worker, state).session());
     // A dump from replicas needs no primary.
     let name = database.name().to_owned();
-    state.database = Some(Database::Keyspace { name, role });
+    state.common.database = Some(Database::Keyspace { name, role });
     let mut request = internal::request(COUNT_PROGRAMS, &state)?;
     request.target = Some(Target::of(first));
     let (_, answer) = internal::run_once(worker.side(), &mut state, &mut request).await?;

@@ -46,7 +46,7 @@ pub async fn answer(
     refusal: RouterError,
 ) -> Result<LocalReply, RouterError> {
     let (worker, shared, state) = (executor.worker, executor.shared, &mut *executor.state);
-    let statement = classify(sql, &state.lex);
+    let statement = classify(sql, &state.common.lex);
     // An open transaction would have to end with it.
     let is_plain = statement.rest.is_none() && !state.is_in_transaction();
     let mut editor = KeyspaceEditor {
@@ -91,7 +91,7 @@ struct KeyspaceEditor<'a> {
 impl KeyspaceEditor<'_> {
     /// The words behind the name, without comments.
     fn behind(&self, sql: &[u8], name: Span) -> Vec<u8> {
-        let tokens = Lexer::new(sql, &self.state.lex)
+        let tokens = Lexer::new(sql, &self.state.common.lex)
             .filter(|it| !it.kind.is_trivia() && it.span.start >= name.end);
         let words = tokens.map(|it| it.span.of(sql)).filter(|it| *it != b";");
         Vec::from_iter(words).join(&b' ')
@@ -179,7 +179,7 @@ impl KeyspaceEditor<'_> {
         self.at_home(&name, &drop).await?;
         self.change_keyspace(&name, None).await?;
         if self.state.database_name() == name {
-            self.state.database = None;
+            self.state.common.database = None;
             self.state.process.set_database(None);
             self.state.forget_places();
         }
@@ -219,7 +219,7 @@ impl KeyspaceEditor<'_> {
     async fn at_home(&mut self, keyspace: &str, sql: &[u8]) -> Result<(), RouterError> {
         const STAND_IN: &[u8] = b"DO 0";
         let mut state = self.state.fork();
-        state.database = None;
+        state.common.database = None;
         state.status = state.status.with(ServerStatus::AUTOCOMMIT);
         let mut request = request(STAND_IN, &state)?;
         let head = &request.wire[HEADER_LENGTH..request.wire.len() - STAND_IN.len()];

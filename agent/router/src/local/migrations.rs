@@ -286,7 +286,7 @@ impl<'a> Migrations<'a> {
 
     /// The schema changes of the session's keyspace.
     async fn migrations(&self) -> Result<Vec<(WorkflowView, AlterTable)>, RouterError> {
-        let database = self.state.database.as_ref();
+        let database = self.state.database();
         let keyspace = database.ok_or(RouterError::NoDatabase)?.name().to_owned();
         // Errors may quote rows.
         self.check_ddl_right(&keyspace)?;

@@ -85,14 +85,14 @@ impl NamedStatements<'_, '_> {
         analysis: &Analysis,
     ) -> Result<NamedAction, Failure> {
         self.executor.state.named_statements.remove(&name);
-        let text = match source(&analysis.first, sql, &self.executor.state.lex) {
+        let text = match source(&analysis.first, sql, &self.executor.state.common.lex) {
             Some(Source::Text(text)) => text.into_owned(),
             Some(Source::Variable(variable)) => {
                 read_variable(self.executor.state, variable).await?
             }
             None => return Ok(NamedAction::Forward),
         };
-        let inner = analyse(&text, &self.executor.state.lex)?;
+        let inner = analyse(&text, &self.executor.state.common.lex)?;
         let catalog = self
             .executor
             .catalog_for(&inner)
@@ -134,7 +134,7 @@ impl NamedStatements<'_, '_> {
     /// The statement with the values of the variables in `using` for its `?`.
     async fn bind_named(&mut self, name: &[u8], using: &[u8]) -> Result<Vec<u8>, Failure> {
         let state = &*self.executor.state;
-        let (options, statement) = (state.lex, &state.named_statements[name]);
+        let (options, statement) = (state.common.lex, &state.named_statements[name]);
         if statement.database != state.database_name() {
             return Err(Refusal::Construct(
                 "EXECUTE in a different database than its PREPARE; prepare it again".to_owned(),

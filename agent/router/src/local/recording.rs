@@ -23,8 +23,9 @@ impl Recording {
         if has_missed_start || self.recorder.is_some() {
             return;
         }
-        let mut add = |sql: &[u8]| self.recorded.get_or_insert_default().add(sql, state.lex);
-        match Command::parse(payload, state.capabilities) {
+        let options = state.common.lex;
+        let mut add = |sql: &[u8]| self.recorded.get_or_insert_default().add(sql, options);
+        match Command::parse(payload, state.common.capabilities) {
             Ok(Command::Query(sql)) => add(sql),
             Ok(Command::StmtExecute { statement_id, .. }) => {
                 if let Some(statement) = state.statements.get(&statement_id)
@@ -39,14 +40,14 @@ impl Recording {
 
     pub fn end_command(&mut self, shared: &Shared, state: &State) {
         if let Some(recorded) = self.recorded.take_if(|_| !state.is_in_transaction()) {
-            let keyspace = state.database.as_ref().map(Database::name);
+            let keyspace = state.database().map(Database::name);
             shared.recorders.add(keyspace, &state.user, &recorded);
         }
     }
 
     /// SHOW VITRAIL RECORDING. The first one starts a recorder for the session's keyspace.
     pub(super) fn show(&mut self, shared: &Shared, state: &State) -> Result<Rows, RouterError> {
-        let keyspace = state.database.as_ref().ok_or(RouterError::NoDatabase)?;
+        let keyspace = state.database().ok_or(RouterError::NoDatabase)?;
         let user = (!state.is_administrator()).then_some(state.user.as_str());
         let recorder = match self.recorder.take() {
             Some(recorder) => recorder,

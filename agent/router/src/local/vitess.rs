@@ -34,10 +34,11 @@ pub async fn answer_command(
     sql: &[u8],
 ) -> Result<Option<LocalReply>, Failure> {
     let (worker, state, migrations) = (executor.worker, &*executor.state, Migrations::of(executor));
-    let found = Command::find(sql, &state.lex).map_err(|error| RouterError::VschemaUnchanged {
-        keyspace: state.database_name().to_owned(),
-        reason: error.to_string(),
-    });
+    let found =
+        Command::find(sql, &state.common.lex).map_err(|error| RouterError::VschemaUnchanged {
+            keyspace: state.database_name().to_owned(),
+            reason: error.to_string(),
+        });
     let Some(command) = found? else {
         return Box::pin(OnlineAlter { executor }.alter_online(sql)).await;
     };
@@ -67,7 +68,7 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
     snapshot
         .keyspaces
         .retain(|it| rights::may_enter(user, it.name.as_str()));
-    let own = || match &state.database {
+    let own = || match state.database() {
         Some(Database::Keyspace { name, .. } | Database::Shard { keyspace: name, .. }) => {
             Ok(name.clone())
         }
@@ -121,11 +122,7 @@ async fn gtid_executed(
     executor: &mut Executor<'_>,
     keyspace: Option<String>,
 ) -> Result<Rows, Failure> {
-    let own = executor
-        .state
-        .database
-        .as_ref()
-        .map(|it| it.name().to_owned());
+    let own = executor.state.database().map(|it| it.name().to_owned());
     let name = keyspace.or(own).ok_or(RouterError::NoDatabase)?;
     let role = executor.state.role();
     Admission::new(executor.worker, executor.state).check_entry(&Database::Keyspace {
@@ -155,7 +152,7 @@ async fn vexplain(
     from: usize,
 ) -> Result<Rows, Failure> {
     let (worker, state) = (executor.worker, &*executor.state);
-    let (options, modes) = (state.lex, state.modes());
+    let (options, modes) = (state.common.lex, state.modes());
     if what == Vexplain::Keys {
         let keys = vitess::keys(sql, from, &options, modes);
         return Ok(keys.map_err(RouterError::OverShards)?);

@@ -27,7 +27,7 @@ pub async fn alter_vschema(
 ) -> Result<Changes, Failure> {
     let (worker, state) = (executor.worker, &*executor.state);
     check_name_charset(state, sql)?;
-    let own = match &state.database {
+    let own = match state.database() {
         Some(Database::Keyspace { name, .. }) => Some(name.clone()),
         _ => None,
     };

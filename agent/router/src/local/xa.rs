@@ -65,7 +65,7 @@ impl XaStatement {
             Some(key) => prepared.of_others(vec![key]).await?.is_empty(),
             // A server only parses the statement, for its syntax error. It might read an XID that the router cannot.
             None => {
-                let sql = request.sql(state.capabilities).unwrap_or_default();
+                let sql = request.sql(state.common.capabilities).unwrap_or_default();
                 executor.check_syntax(sql).await?;
                 false
             }
@@ -135,10 +135,11 @@ impl PreparedTransactions<'_> {
 
     async fn owners(&self, sql: &str, isolation: &str) -> Result<Vec<OwnerRow>, Failure> {
         let mut state = OwnAccount::of(self.worker, self.state).session();
-        state.settings = Rc::new([("transaction_isolation".into(), isolation.into())].into());
-        state.database.clone_from(&self.state.database);
+        let common = &mut state.common;
+        common.settings = Rc::new([("transaction_isolation".into(), isolation.into())].into());
+        common.database = self.state.database().cloned();
         if let Some(Database::Keyspace { role, .. } | Database::Shard { role, .. }) =
-            &mut state.database
+            &mut common.database
         {
             *role = Role::Primary;
         }
@@ -167,7 +168,7 @@ impl PreparedTransactions<'_> {
         mut sequence: u8,
     ) -> Result<Vec<u8>, Failure> {
         let mut state = self.state.fork();
-        (state.user, state.account) = (String::new(), None);
+        (state.user, state.common.account) = (String::new(), None);
         // The numbers in the rows are read here, and these character sets have other digits than ASCII.
         let is_wide = |it: &Vec<u8>| {
             let name = it.to_ascii_lowercase();
@@ -175,7 +176,7 @@ impl PreparedTransactions<'_> {
                 .iter()
                 .any(|it| name.starts_with(it.as_bytes()))
         };
-        let settings = Rc::make_mut(&mut state.settings);
+        let settings = Rc::make_mut(&mut state.common.settings);
         if let Some(results) = settings
             .get_mut(&b"character_set_results"[..])
             .filter(|it| is_wide(it))

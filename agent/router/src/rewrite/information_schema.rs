@@ -158,7 +158,7 @@ impl Rewriter<'_> {
         analysis: &Analysis,
         sql: &[u8],
     ) -> Option<Result<Detour, RouterError>> {
-        let database = self.state.database.as_ref();
+        let database = self.state.database();
         if !reads_information_schema(database, &analysis.schemas) || analysis.first.rest.is_some() {
             return None;
         }
@@ -175,7 +175,7 @@ impl Rewriter<'_> {
     ) -> Option<Result<Detour, RouterError>> {
         let mut subject = Subject::of(&Question {
             sql,
-            options: &self.state.lex,
+            options: &self.state.common.lex,
             modes: self.state.modes(),
             is_inside: is_inside(database),
             parameters,
@@ -206,7 +206,7 @@ impl Rewriter<'_> {
         id: u32,
     ) -> Option<Result<Detour, RouterError>> {
         let statement = self.state.statements.get(&id)?;
-        let database = statement.database.as_ref().or(self.state.database.as_ref());
+        let database = statement.database.as_ref().or(self.state.database());
         if !reads_information_schema(database, &statement.schemas) {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Keeps clients away from the copy of moving tables that is not in use, whose tables have internal names.
+//! Rewrites SHOW TABLES, LOCK TABLES and UNLOCK TABLES while tables move to another keyspace.
 
 use vt_proto::moves::{PARKED_PREFIX, parked_name};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
@@ -121,7 +121,7 @@ impl Rewriter<'_> {
             return Ok(None);
         }
         let snapshot = self.worker.topology.load();
-        let (options, own) = (&self.state.lex, self.state.database_name());
+        let (options, own) = (&self.state.common.lex, self.state.database_name());
         let items = Vec::from_iter(Cursor::new(sql, 0, options).of_one_statement());
         let words = Words { sql, items: &items };
         let text = match kind {

@@ -38,7 +38,7 @@ pub(super) fn values(
     payload: &[u8],
     id: u32,
 ) -> Result<(Vec<Value>, u8), RouterError> {
-    let (statement, capabilities) = (state.statements.get(&id), state.capabilities);
+    let (statement, capabilities) = (state.statements.get(&id), state.common.capabilities);
     let statement = statement.ok_or(RouterError::UnknownStatement(id))?;
     let Command::StmtExecute {
         flags, parameters, ..
@@ -60,12 +60,12 @@ fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) 
     let mut first = sql.len();
     let charset = state.charset();
     let writer = Writer {
-        options: state.lex,
+        options: state.common.lex,
         charset: &charset,
     };
     let mut out = Vec::with_capacity(sql.len() + 16 * values.len());
     let (mut at, mut values) = (0, values.iter());
-    for token in Lexer::new(sql, &state.lex) {
+    for token in Lexer::new(sql, &state.common.lex) {
         if token.kind != TokenKind::Placeholder {
             continue;
         }

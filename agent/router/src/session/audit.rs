@@ -193,7 +193,7 @@ impl AuditTrail {
 
     /// The statements of a query that runs one by one come here again, and replace the drafts of the whole.
     pub(super) fn begin_command(&mut self, state: &State, payload: &[u8]) {
-        let Ok(command) = Command::parse(payload, state.capabilities) else {
+        let Ok(command) = Command::parse(payload, state.common.capabilities) else {
             return;
         };
         self.drafts.clear();
@@ -210,7 +210,7 @@ impl AuditTrail {
         match command {
             Command::Query(sql) => {
                 self.keep(sql);
-                let several = state.capabilities.contains(Capabilities::MULTI_STATEMENTS);
+                let several = state.has_capability(Capabilities::MULTI_STATEMENTS);
                 if self.logs_all || !is_ordinary(sql, several) {
                     self.draft_query(state, sql);
                 }
@@ -245,7 +245,7 @@ impl AuditTrail {
     }
 
     fn draft_query(&mut self, state: &State, sql: &[u8]) {
-        let options = &state.lex;
+        let options = &state.common.lex;
         for (statement, own) in statements_with_text(sql, options) {
             self.has_several |= statement.rest.is_some();
 
@@ -268,7 +268,7 @@ impl AuditTrail {
         (statement, sql): (&Statement, &[u8]),
         prepared: Option<&[u8]>,
     ) {
-        let options = &state.lex;
+        let options = &state.common.lex;
         let inner = prepared.map(|it| classify(it, options).kind);
         if let Some(event) = self.event_of(&statement.kind, inner.as_ref()) {
             let text = match prepared {
@@ -311,7 +311,7 @@ impl AuditTrail {
     fn kept_statement(&self, state: &State) -> String {
         let text = match self.command {
             "Init DB" | "Field List" => name(&self.kept),
-            _ => shown(&self.kept, &state.lex),
+            _ => shown(&self.kept, &state.common.lex),
         };
         match self.is_cut && !text.ends_with("...") {
             true => text + "...",

@@ -41,7 +41,7 @@ impl Client {
     ) -> io::Result<()> {
         let mut payload = Vec::new();
         ok.status = state.status;
-        ok.put(&mut payload, OK_BYTE, state.capabilities);
+        ok.put(&mut payload, OK_BYTE, state.common.capabilities);
         self.send(&payload, sequence).await
     }
 

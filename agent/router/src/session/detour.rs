@@ -13,12 +13,12 @@ impl Session {
     fn begin_detour(&mut self, database: Database, target: Target) -> Option<Database> {
         self.context.detour = Some(Box::new(Ok(target)));
         self.state.forget_places();
-        self.state.database.replace(database)
+        self.state.common.database.replace(database)
     }
 
     fn end_detour(&mut self, own: Option<Database>) {
         self.context.detour = None;
-        self.state.database = own;
+        self.state.common.database = own;
         self.state.forget_places();
         // Prepared statements stay in the schema of a connection that is marked as sharded. That is right only in a sharded keyspace.
         let is_sharded = self.worker.catalog_for(&self.state, &[], false).is_some();

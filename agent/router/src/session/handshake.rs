@@ -155,7 +155,7 @@ impl Login<'_> {
             auth_response: response.auth_response,
             nonce: Some(nonce),
         };
-        self.state.capabilities = response.capabilities;
+        self.state.common.capabilities = response.capabilities;
         let compression = Algorithm::agreed(response.capabilities, response.zstd_level);
         self.state.set_collation(response.collation);
         let sequence = self.authenticate(claim, sequence).await?;
@@ -286,7 +286,7 @@ impl Login<'_> {
         }
         self.state.user = String::from_utf8_lossy(&claim.user).into_owned();
         self.state.process.set_user(&self.state.user);
-        self.state.account = Some(Account {
+        self.state.common.account = Some(Account {
             user,
             snapshot,
             seat: Rc::new(seat),
@@ -344,8 +344,8 @@ impl Login<'_> {
         sequence: u8,
     ) -> Result<(), End> {
         self.audit_claim(&change.user, &change.database);
-        self.state.account = None;
-        self.state.database = None;
+        self.state.common.account = None;
+        self.state.common.database = None;
         self.state.process.set_database(None);
         let claim = Claim {
             user: change.user,

@@ -49,11 +49,11 @@ struct Elsewhere {
 impl Session {
     pub(super) async fn prepare(&mut self, incoming: &mut Incoming) -> Handled {
         let sequence = incoming.reply_sequence;
-        let mut analysis = analyse_as_innodb(incoming, &self.state.lex)?;
+        let mut analysis = analyse_as_innodb(incoming, &self.state.common.lex)?;
         self.admit_preparation(incoming, &analysis)?;
         let digest = self.digest(incoming.text());
         if analysis.asks_for_reports(self.state.chooses_reports) {
-            incoming.replace_text(&keep_reports(incoming.text(), &self.state.lex)?);
+            incoming.replace_text(&keep_reports(incoming.text(), &self.state.common.lex)?);
         }
         self.allow_replan(true);
         let Shaped { target, whole } = self.prepare_in_shard(incoming, &mut analysis).await?;
@@ -65,11 +65,11 @@ impl Session {
         request.schemas.clone_from(&analysis.schemas);
         request.prepared = Some(PreparedUse::Prepare(id));
         let statement = Prepared {
-            database: self.state.database.clone(),
+            database: self.state.common.database.clone(),
             digest: Some(digest),
             over_shards: whole,
             parent: trace_preparation(&self.worker, &self.state, &mut request),
-            ..analysed(&request.wire, self.state.lex, analysis)
+            ..analysed(&request.wire, self.state.common.lex, analysis)
         };
         self.state.statements.insert(id, statement);
         // It may be about to ask for them.
@@ -142,11 +142,12 @@ impl Session {
         let sql = over_shards.as_deref().unwrap_or(as_prepared);
         self.state.process.begin("Execute", sql);
         let types_length = statement.types.len();
-        keep_types(statement, incoming.payload(), self.state.capabilities)?;
+        let capabilities = self.state.common.capabilities;
+        keep_types(statement, incoming.payload(), capabilities)?;
         let keeps_other_length = statement.types.len() != types_length;
         let mut request = execution_of(statement, id, flags);
         let (needs, parent) = (statement.needs, statement.parent.take());
-        let is_read_anew = statement.lex != self.state.lex;
+        let is_read_anew = statement.lex != self.state.common.lex;
         // Long data is dropped when an execution ends.
         let is_atomic = statement.is_query && statement.long_data.is_empty();
         self.allow_replan(is_atomic);
@@ -165,7 +166,7 @@ impl Session {
             self.check_reading(id)?;
         }
         let state = &mut self.state;
-        if has_limits(state, request.traits) && is_query(&classify(sql, &state.lex).kind) {
+        if has_limits(state, request.traits) && is_query(&classify(sql, &state.common.lex).kind) {
             self.context.begin_limits(&self.worker, state, sql)?;
         }
         if self.state.leave_broken(request.ends_transaction, true)? {
@@ -214,7 +215,7 @@ impl Session {
             return Ok(());
         };
         let sql = &statement.text();
-        let analysis = analyse(sql, &self.state.lex)?;
+        let analysis = analyse(sql, &self.state.common.lex)?;
         self.admission()
             .check_rights(analysis.needs, &analysis.schemas, sql)
     }
@@ -255,19 +256,19 @@ impl Session {
             return None;
         }
         let database = &self.state.statements.get(&id)?.database;
-        if database.is_none() || *database == self.state.database {
+        if database.is_none() || *database == self.state.common.database {
             return None;
         }
         let database = database.clone();
         Some(Elsewhere {
-            database: std::mem::replace(&mut self.state.database, database),
+            database: std::mem::replace(&mut self.state.common.database, database),
             place: self.state.place.take(),
         })
     }
 
     fn come_back(&mut self, own: Option<Elsewhere>) {
         if let Some(Elsewhere { database, place }) = own {
-            self.state.database = database;
+            self.state.common.database = database;
             self.state.place = place;
         }
     }

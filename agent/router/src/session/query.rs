@@ -2,7 +2,9 @@
 
 use std::pin::pin;
 
-use vt_sql::{Kind, Traits, Unsupported, WAS_MYISAM, classify, statements, with_innodb};
+use vt_sql::{
+    Kind, LexOptions, Traits, Unsupported, WAS_MYISAM, classify, statements, with_innodb,
+};
 use vt_wire::Capabilities;
 use vt_wire::joiner::Joiner;
 use vt_wire::packet::put_packet;
@@ -36,11 +38,11 @@ impl Session {
     pub(super) async fn query(&mut self, incoming: &mut Incoming) -> Handled {
         self.admission().check_pace()?;
         let (sql, sequence) = (incoming.text(), incoming.reply_sequence);
-        let mut analysis = match analyse_cached(&self.worker, &self.state, sql) {
+        let mut analysis = match analyse_cached(&self.worker, sql, &self.state.common.lex) {
             Ok(analysis) => analysis,
             Err(error) => return Box::pin(self.query_refused(incoming, error)).await,
         };
-        if self.state.database.is_none()
+        if self.state.common.database.is_none()
             && let Some(home) = self.rewriter().home_of(&analysis, sql)
         {
             return Box::pin(self.query_in(home, incoming)).await;
@@ -124,14 +126,14 @@ impl Session {
 
     /// Answers a statement that is refused as it is written.
     async fn query_refused(&mut self, incoming: &mut Incoming, error: RouterError) -> Handled {
-        let sql = incoming.text();
+        let (sql, options) = (incoming.text(), &self.state.common.lex);
         if keyspaces::is_of_database(&error) {
             let reply = keyspaces::answer(&mut self.executor(), sql, error).await?;
             return self.reply(reply, incoming.reply_sequence).await;
         }
         let rewritten = match error {
-            RouterError::Unsupported(Unsupported::Engine) => with_innodb(sql, &self.state.lex),
-            _ => open_tables_of(self.state.database.as_ref(), sql, &self.state.lex),
+            RouterError::Unsupported(Unsupported::Engine) => with_innodb(sql, options),
+            _ => open_tables_of(self.state.database(), sql, options),
         };
         incoming.replace_text(&rewritten.ok_or(error)?);
         Box::pin(self.query(incoming)).await
@@ -140,28 +142,28 @@ impl Session {
     /// Carries one text out as if the keyspace were selected, in a session without a database.
     async fn query_in(&mut self, name: String, incoming: &mut Incoming) -> Handled {
         let role = Role::Primary;
-        self.state.database = Some(Database::Keyspace { name, role });
+        self.state.common.database = Some(Database::Keyspace { name, role });
         self.state.forget_places();
         let done = self.query_and_answer(incoming).await;
-        self.state.database = None;
+        self.state.common.database = None;
         self.state.forget_places();
         done
     }
 
     fn runs_one_by_one(&self, analysis: &Analysis, sql: &[u8]) -> bool {
         let state = &self.state;
-        state.capabilities.contains(Capabilities::MULTI_STATEMENTS)
+        state.has_capability(Capabilities::MULTI_STATEMENTS)
             && !analysis.uploads
             // An atomic commit needs its COMMIT as a statement of its own.
             && (self.catalog_for(analysis).is_some() || self.transaction.may_be_atomic() || watches_one_of(&self.worker, state, sql)
-                || statements(sql, &state.lex).any(|it| it.kind == Kind::Xa))
+                || statements(sql, &state.common.lex).any(|it| it.kind == Kind::Xa))
     }
 
     /// Plans and runs each statement separately, and joins their results. As on a server, the first error ends it.
     async fn query_one_by_one(&mut self, incoming: &Incoming) -> Handled {
         let (head, sql) = incoming.payload().split_at(incoming.text_start as usize);
-        let (options, mut done) = (self.state.lex, Ok(()));
-        let joiner = Joiner::new(self.state.capabilities, incoming.reply_sequence);
+        let (options, mut done) = (self.state.common.lex, Ok(()));
+        let joiner = Joiner::new(self.state.common.capabilities, incoming.reply_sequence);
         self.client.channel.joiner = Some(Box::new(joiner));
         for (statement, text) in statements_with_text(sql, &options) {
             let mut wire = Vec::new();
@@ -191,14 +193,15 @@ impl Session {
                 false => Err(RouterError::VariableAmongSeveral),
             };
         }
-        let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.lex) else {
+        let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.common.lex)
+        else {
             return Ok(());
         };
         let text = read_variable(&mut self.state, name).await?;
         if let Some(trail) = &mut self.client.trail {
             trail.prepare_variable(&self.state, (&analysis.first, sql), &text);
         }
-        let inner = classify(&text, &self.state.lex);
+        let inner = classify(&text, &self.state.common.lex);
         plan_of(&inner)?;
         let names = inner.schemas.iter().map(|name| name.name_of(&text));
         let names: Vec<String> = names
@@ -241,7 +244,7 @@ impl Session {
         }
         let asks_back = is_alone && analysis.traits.intersects(Traits::ASKS_BACK);
         if asks_back && let Some(kept) = &self.context.diagnostics {
-            let reply = show_diagnostics(kept, &analysis.first.kind, sql, &self.state.lex)?;
+            let reply = show_diagnostics(kept, &analysis.first.kind, sql, &self.state.common.lex)?;
             return self.reply(reply, sequence).await;
         }
         let is_ddl = matches!(analysis.first.kind, Kind::Ddl);
@@ -277,12 +280,12 @@ impl Session {
             give_back(text);
         }
         if analysis.asks_for_reports(self.state.chooses_reports) {
-            incoming.replace_text(&keep_reports(incoming.text(), &self.state.lex)?);
+            incoming.replace_text(&keep_reports(incoming.text(), &self.state.common.lex)?);
         }
         let target = self.switches.target_before_switch(&analysis).or(target);
         let (sql, uploads) = (incoming.text(), analysis.uploads);
         let (xa, length) = (
-            XaStatement::of(&analysis.first, sql, &self.state.lex),
+            XaStatement::of(&analysis.first, sql, &self.state.common.lex),
             sql.len(),
         );
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
@@ -334,16 +337,20 @@ impl Session {
     }
 }
 
-fn analyse_cached(worker: &Worker, state: &State, sql: &[u8]) -> Result<Analysis, RouterError> {
+fn analyse_cached(
+    worker: &Worker,
+    sql: &[u8],
+    options: &LexOptions,
+) -> Result<Analysis, RouterError> {
     let mut skeleton = worker.catalog.skeleton.borrow_mut();
-    let first = worker.statements.classify(&mut skeleton, sql, &state.lex);
-    analyse_classified(first, sql, &state.lex)
+    let first = worker.statements.classify(&mut skeleton, sql, options);
+    analyse_classified(first, sql, options)
 }
 
 /// Once the planner has written their values into the text, the statement need not run where the user variables are.
 fn check_for_variables(state: &State, text: &[u8], analysis: &mut Analysis) {
     if analysis.traits.contains(Traits::READS_USER_VARIABLE)
-        && !classify(text, &state.lex)
+        && !classify(text, &state.common.lex)
             .traits
             .intersects(Traits::USER_VARIABLES)
     {

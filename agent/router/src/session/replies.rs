@@ -51,10 +51,11 @@ impl From<io::Error> for Unanswered {
 impl Session {
     pub(super) async fn reply(&mut self, reply: LocalReply, sequence: u8) -> Handled {
         let (state, mut ok, mut bytes) = (&self.state, OkPacket::default(), Vec::new());
+        let capabilities = state.common.capabilities;
         match reply {
             LocalReply::Packets(wire) => return Ok(self.client.write(&wire).await?),
             LocalReply::Rows(result) => {
-                result.put(&mut bytes, sequence, state.status, state.capabilities);
+                result.put(&mut bytes, sequence, state.status, capabilities);
                 return Ok(self.client.write(&bytes).await?);
             }
             LocalReply::Done => {}
@@ -92,7 +93,7 @@ impl Session {
 
     pub(super) async fn end_rows(&mut self, warnings: u16, sequence: u8) -> Handled {
         let (state, mut end) = (&self.state, Vec::new());
-        put_rows_end(&mut end, state.status, warnings, state.capabilities);
+        put_rows_end(&mut end, state.status, warnings, state.common.capabilities);
         Ok(self.client.send(&end, sequence).await?)
     }
 

@@ -34,7 +34,7 @@ impl Session {
         sql: &[u8],
     ) -> Option<(Target, Vec<u8>)> {
         let mut text = lend_buffer();
-        let read_so = (&self.state.lex, self.state.modes());
+        let read_so = (&self.state.common.lex, self.state.modes());
         let Some(target) = self
             .worker
             .catalog

@@ -25,7 +25,7 @@ pub(super) fn trace_query(worker: &Worker, state: &State, request: &mut Request,
         return;
     }
     let text = wire.len() - length;
-    let named = Named::by_query(wire, text, &state.lex, state.capabilities);
+    let named = Named::by_query(wire, text, &state.common.lex, state.common.capabilities);
     request.span = sampler.begin(named.parent());
     if let Some(span) = &request.span
         && sampler.tracing.tells_server
@@ -45,7 +45,7 @@ pub(super) fn trace_preparation(
     let sampler = worker.sampler.as_ref()?;
     let wire = &request.wire;
     let parent = is_single(wire)
-        .then(|| Named::by_text(wire, PREPARE_TEXT_OFFSET, &state.lex).parent())
+        .then(|| Named::by_text(wire, PREPARE_TEXT_OFFSET, &state.common.lex).parent())
         .flatten();
     request.span = sampler.begin(parent);
     parent
@@ -67,7 +67,7 @@ pub(super) fn trace_execution(
     let named = match is_single(wire) && statement.long_data.is_empty() {
         true => {
             let (count, types) = (statement.parameters, &statement.types);
-            Named::by_execution(wire, count, types, state.capabilities)
+            Named::by_execution(wire, count, types, state.common.capabilities)
         }
         false => Named::default(),
     };

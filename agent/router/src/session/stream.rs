@@ -101,10 +101,10 @@ impl Session {
             () = process.interrupted() => Err(Stop::Gone),
             _ = phase.wait_for(|it| *it != Phase::Serving) => Err(Stop::Gone),
         };
-        let mut last = Vec::new();
+        let (state, mut last) = (&self.state, Vec::new());
         let end = match outcome {
             Ok(()) => {
-                put_rows_end(&mut last, self.state.status, 0, self.state.capabilities);
+                put_rows_end(&mut last, state.status, 0, state.common.capabilities);
                 End::Quit
             }
             Err(Stop::Refused(error)) => {

@@ -53,7 +53,7 @@ pub(super) struct Switches {
 impl Switches {
     /// Whether a [`SwitchFollower`] has anything to do. Every command asks.
     pub(super) fn has_news(&self, worker: &Worker, state: &State) -> bool {
-        let (topology, account) = (&worker.topology, state.account.as_ref());
+        let (topology, account) = (&worker.topology, state.common.account.as_ref());
         topology.has_holds()
             || self.replans > 0
             || !self.switched.is_empty()
@@ -89,11 +89,9 @@ pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failu
         return failure;
     };
     // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
-    let is_refusal = matches!(error, RouterError::OverShards(_)) && error.code() != TOO_BIG_SELECT;
-    let code = if is_refusal {
-        NO_SUCH_TABLE
-    } else {
-        error.code()
+    let code = match error {
+        RouterError::OverShards(_) if error.code() != TOO_BIG_SELECT => NO_SUCH_TABLE,
+        _ => error.code(),
     };
     replan_for(worker, state, code, error.to_string().as_bytes()).map_or(failure, Failure::Answer)
 }
@@ -130,7 +128,7 @@ impl SwitchFollower<'_> {
         if !self.state.is_in_transaction() {
             self.known.switched.clear();
             self.known.altered.clear();
-            self.state.uses_moving_shards.set(false);
+            self.state.common.uses_moving_shards.set(false);
         }
         self.end_if_in_the_way();
         self.check_transaction(&self.worker.topology.load())?;
@@ -139,7 +137,11 @@ impl SwitchFollower<'_> {
 
     /// The routing that the session's account is of.
     pub(super) fn routing(&self) -> Option<Arc<RoutingSnapshot>> {
-        self.state.account.as_ref().map(|it| it.snapshot.clone())
+        self.state
+            .common
+            .account
+            .as_ref()
+            .map(|it| it.snapshot.clone())
     }
 
     /// Takes over what has changed since `before`, even if [`Self::wait`] has refused the command.
@@ -169,11 +171,10 @@ impl SwitchFollower<'_> {
     pub(super) fn concerns(&self, keyspace: &KeyspaceRoute) -> bool {
         match self.command {
             Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
-                let is_named =
-                    is_in(self.state.database.as_ref(), keyspace) || mentions(sql, keyspace);
+                let is_named = is_in(self.state.database(), keyspace) || mentions(sql, keyspace);
                 let only_ends =
                     |it: Analysis| it.ends_transaction.is_some() && it.first.rest.is_none();
-                is_named && !analyse(sql, &self.state.lex).is_ok_and(only_ends)
+                is_named && !analyse(sql, &self.state.common.lex).is_ok_and(only_ends)
             }
             Command::StmtExecute { statement_id, .. } => {
                 let statement = self.state.statements.get(statement_id);
@@ -185,14 +186,15 @@ impl SwitchFollower<'_> {
 
     /// Narrower than [`Self::concerns`], for decisions that end a transaction.
     pub(super) fn uses(&self, keyspace: &KeyspaceRoute) -> bool {
-        let is_elsewhere = !is_in(self.state.database.as_ref(), keyspace)
+        let is_elsewhere = !is_in(self.state.database(), keyspace)
             && matches!(self.command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
         !is_elsewhere && self.concerns(keyspace)
     }
 
     /// Not as a part of a longer name, nor in a string, unless that is prepared.
     fn has_word(&self, sql: &[u8], name: &str) -> bool {
-        let mut names = vt_sql::Lexer::new(sql, &self.state.lex).filter(|it| it.kind.is_name());
+        let mut names =
+            vt_sql::Lexer::new(sql, &self.state.common.lex).filter(|it| it.kind.is_name());
         names.any(|it| {
             let word = it.span.name_of(sql);
             word.eq_ignore_ascii_case(b"PREPARE")
@@ -288,7 +290,7 @@ impl SwitchFollower<'_> {
                 .keyspace(keyspace.name.as_str())
                 .is_some_and(|it| it.handovers == keyspace.handovers)
             && let Some(position) = Written::parse(switch.gtid.as_bytes())
-            && let Some(written) = self.state.written.borrow_mut().get_mut(set)
+            && let Some(written) = self.state.common.written.borrow_mut().get_mut(set)
         {
             *written = written.with(&position);
         }

@@ -22,7 +22,7 @@ impl State {
                 SessionChange::SystemVariable { name, value } => (name, value),
                 SessionChange::Gtids(gtids) => {
                     let written = Written::parse(gtids).map(|it| (set.clone(), it));
-                    self.written.borrow_mut().extend(written);
+                    self.common.written.borrow_mut().extend(written);
                     continue;
                 }
                 // Variables come first, and their change is one as well.
@@ -37,14 +37,16 @@ impl State {
                 continue;
             }
             match name {
-                b"sql_mode" => self.lex = self.lex.with_sql_mode(value),
-                b"character_set_client" => self.lex.charset = ClientCharset::from_name(value),
+                b"sql_mode" => self.common.lex = self.common.lex.with_sql_mode(value),
+                b"character_set_client" => {
+                    self.common.lex.charset = ClientCharset::from_name(value)
+                }
                 b"character_set_connection" => has_character_set = true,
                 b"collation_connection" => has_collation = true,
                 _ => {}
             }
             changed
-                .get_or_insert_with(|| Settings::clone(&self.settings))
+                .get_or_insert_with(|| Settings::clone(&self.common.settings))
                 .insert(name.to_vec(), value.to_vec());
         }
         let has_changed = changed.is_some();
@@ -55,7 +57,7 @@ impl State {
             } else if has_character_set {
                 settings.remove(&b"collation_connection"[..]);
             }
-            self.settings = Rc::new(settings);
+            self.common.settings = Rc::new(settings);
         }
         has_changed
     }
@@ -64,13 +66,13 @@ impl State {
     /// news.
     pub fn note_autocommit(&mut self) -> bool {
         let name = &b"autocommit"[..];
-        let known = self.settings.get(name).is_none_or(|value| value != b"OFF");
+        let known = self.setting(name).is_none_or(|value| value != b"OFF");
         let is_on = self.is_autocommit();
         if known != is_on {
             let value = if is_on { &b"ON"[..] } else { b"OFF" };
-            let mut settings = Settings::clone(&self.settings);
+            let mut settings = Settings::clone(&self.common.settings);
             settings.insert(name.to_vec(), value.to_vec());
-            self.settings = Rc::new(settings);
+            self.common.settings = Rc::new(settings);
         }
         known != is_on
     }
@@ -82,7 +84,7 @@ impl State {
     }
 
     fn has_switched_on(&self, variable: &[u8]) -> bool {
-        let value = self.settings.get(variable);
+        let value = self.setting(variable);
         value.is_some_and(|value| !value.eq_ignore_ascii_case(b"OFF"))
     }
 
@@ -121,16 +123,15 @@ mod tests {
             b"\x00\x14\x08sql_mode\x0aANSI,X____\x02\x011",
             &"main".parse().unwrap()
         ));
-        assert_eq!(
-            state.settings.get(&b"sql_mode"[..]),
-            Some(&b"ANSI,X____".to_vec())
-        );
-        assert!(state.lex.ansi_quotes);
+        assert_eq!(state.setting(b"sql_mode"), Some(&b"ANSI,X____".to_vec()));
+        assert!(state.common.lex.ansi_quotes);
         assert!(!state.is_pinned());
         assert!(!state.record(b"\x00\x0c\x09timestamp\x011", &"main".parse().unwrap()));
         assert!(state.is_pinned());
         state.reset();
-        assert!(!state.is_pinned() && state.settings.is_empty() && !state.lex.ansi_quotes);
+        assert!(
+            !state.is_pinned() && state.common.settings.is_empty() && !state.common.lex.ansi_quotes
+        );
         // A trigger has set a user variable.
         assert!(!state.record(b"\x02\x011", &"main".parse().unwrap()));
         assert!(state.is_pinned());
@@ -157,7 +158,7 @@ mod tests {
             assert!(state.record(&told, &"main".parse().unwrap()));
             let (name, value) = expected;
             let kept = Settings::from([(name.as_bytes().to_vec(), value.as_bytes().to_vec())]);
-            assert_eq!(*state.settings, kept);
+            assert_eq!(*state.common.settings, kept);
         }
     }
 }

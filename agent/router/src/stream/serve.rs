@@ -59,7 +59,7 @@ pub struct Streamer<'a> {
 
 impl Streamer<'_> {
     fn known_user(&self) -> Option<&Arc<Known>> {
-        self.state.account.as_ref().map(|account| &account.user)
+        self.state.known_user()
     }
 
     pub(super) fn user(&self) -> Result<Arc<Known>, RouterError> {
@@ -70,7 +70,7 @@ impl Streamer<'_> {
     /// Fails unless the session's user may read that log.
     pub fn log_meant(&self) -> Result<Meant, RouterError> {
         let (snapshot, user) = (self.worker.topology.load(), self.user()?);
-        match &self.state.database {
+        match &self.state.common.database {
             Some(Database::Keyspace { name, .. }) if self.state.reads_keyspace_log => {
                 match user.rights_within(name).allow(STREAM) {
                     true => Ok(Meant::Keyspace(name.clone())),

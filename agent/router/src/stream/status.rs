@@ -132,7 +132,7 @@ impl Streamer<'_> {
 
     /// Should the session's reads go to another replica later, they wait there for the position as for the session's own writes.
     fn await_position(&self, set: ReplicaSetName, position: Written) {
-        let mut written = self.state.written.borrow_mut();
+        let mut written = self.state.common.written.borrow_mut();
         let both = written.get(&set).map(|it| it.with(&position));
         written.insert(set, both.unwrap_or(position));
     }

@@ -21,7 +21,7 @@ pub fn chosen_mode<'a>(
     own: &'a State,
     schemas: impl IntoIterator<Item = &'a str>,
 ) -> Option<TransactionMode> {
-    match own.variables.transaction_mode {
+    match own.common.variables.transaction_mode {
         Some(Mode::Several(mode)) => return Some(mode),
         Some(Mode::Single) => return Some(TransactionMode::Multi),
         None => {}

@@ -398,8 +398,10 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
     if request.traits.intersects(Traits::IMPLICIT_COMMIT) || own.is_autocommit() {
         return Ok(request.traits.intersects(Traits::IMPLICIT_COMMIT));
     }
-    let sql = request.sql(own.capabilities).ok_or(CommitError::NotAlone)?;
-    let Kind::Set(assignments) = classify(sql, &own.lex).kind else {
+    let sql = request
+        .sql(own.common.capabilities)
+        .ok_or(CommitError::NotAlone)?;
+    let Kind::Set(assignments) = classify(sql, &own.common.lex).kind else {
         return Err(CommitError::NotAlone.into());
     };
     let wanted = assignments

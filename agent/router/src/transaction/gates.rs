@@ -93,7 +93,7 @@ fn gate(worker: &Worker, own: &State) -> State {
         ("innodb_lock_wait_timeout", WAIT_MAX.as_secs()),
         ("wait_timeout", SILENCE_SECONDS_MAX),
     ];
-    state.settings = Rc::new(
+    state.common.settings = Rc::new(
         limits
             .map(|it| (it.0.into(), it.1.to_string().into()))
             .into(),

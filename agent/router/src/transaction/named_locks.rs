@@ -42,9 +42,9 @@ impl Transaction {
         if !has_trait && state.pins.locks.is_empty() && self.lock_holder.is_none() {
             return Ok(false);
         }
-        let sql = request.short_sql(state.capabilities);
+        let sql = request.short_sql(state.common.capabilities);
         request.lock = sql
-            .and_then(|it| LockChange::of(it, &state.lex))
+            .and_then(|it| LockChange::of(it, &state.common.lex))
             .map(Box::new);
         // In a sharded keyspace, a statement with tables has the target of its plan.
         let is_sharded = has_trait && worker.catalog_for(state, &[], false).is_some();
@@ -117,15 +117,13 @@ impl Transaction {
 fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
     let snapshot = worker.topology.load();
     // Locks that it has there already are released there.
-    let may_hold = !state.pins.locks.is_empty() || state.pins.state && state.database.is_none();
+    let may_hold =
+        !state.pins.locks.is_empty() || state.pins.state && state.common.database.is_none();
     let lease = state
         .lease
         .as_ref()
         .filter(|_| state.is_bound() && !may_hold);
-    match (
-        lease,
-        find_replica_set(&snapshot, state.database.as_ref(), &[]),
-    ) {
+    match (lease, find_replica_set(&snapshot, state.database(), &[])) {
         (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
         _ => false,
     }

@@ -132,7 +132,7 @@ impl Transaction {
             true => {
                 let access = self
                     .characteristics
-                    .allow_writes(&own.settings, is_read_only(own));
+                    .allow_writes(&own.common.settings, is_read_only(own));
                 access
                     .into_iter()
                     .chain(BEGIN_LOOKUPS.map(<[u8]>::to_vec))
@@ -143,7 +143,7 @@ impl Transaction {
 
     fn before_beginning(&self, own: &State) -> Vec<Vec<u8>> {
         self.characteristics
-            .statements(&own.settings, is_read_only(own))
+            .statements(&own.common.settings, is_read_only(own))
     }
 
     /// The statements that begin a transaction as the client has begun its own.

@@ -176,9 +176,9 @@ impl Transaction {
         let (mut is_unused, mut is_harmless) = (was_unused, request.is_read_only);
         if is_done
             && (may_begin || keeps_savepoint || was_unused && !is_harmless)
-            && let Some(sql) = request.short_sql(own.capabilities)
+            && let Some(sql) = request.short_sql(own.common.capabilities)
         {
-            let statement = classify(sql, &own.lex);
+            let statement = classify(sql, &own.common.lex);
             if statement.rest.is_none() {
                 is_harmless |= self.start.follow(&statement.kind, sql);
                 if matches!(statement.kind, Kind::Begin(_)) {

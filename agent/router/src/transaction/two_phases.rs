@@ -281,7 +281,7 @@ async fn has_receipt(
         "innodb_lock_wait_timeout".into(),
         RECEIPT_WAIT_SECONDS.into(),
     );
-    state.settings = Rc::new([limit].into());
+    state.common.settings = Rc::new([limit].into());
     let answer = internal::run_at(side, &mut state, xid.select_receipt().as_bytes(), target).await;
     settle::release(side, &mut state);
     let answer = answer.map_err(internal::error_of)?;

@@ -67,7 +67,7 @@ impl DdlPlanner<'_> {
         if known.is_empty() || definition.changes.verb != Verb::CreateTable {
             return Ok(());
         }
-        let names = Lexer::new(sql, &self.state.lex)
+        let names = Lexer::new(sql, &self.state.common.lex)
             .filter(|it| it.kind.is_name())
             .map(|it| it.span.name_of(sql));
         let mut rest = names.skip_while(|it| {

@@ -145,11 +145,11 @@ impl Sequences<'_, '_> {
             _ => return Err(Refusal::Confused.into()),
         };
         let mut state = self.executor.state.fork();
-        state.insert_id = LastInsertId::new(0);
+        state.common.insert_id = LastInsertId::new(0);
         // Whatever the session does with its own transactions, this one ends with the statement.
-        let mut settings = Settings::clone(&state.settings);
+        let mut settings = Settings::clone(&state.common.settings);
         settings.remove(&b"autocommit"[..]);
-        state.settings = Rc::new(settings);
+        state.common.settings = Rc::new(settings);
         state.status = state.status.with(ServerStatus::AUTOCOMMIT);
         let mut request = request(&text.sql, &state)?;
         request.target = text.target;

@@ -45,7 +45,7 @@ impl Session {
             return Ok(Shaped::default());
         }
         // The statement keeps the client's names: the rules may be others when it runs.
-        let mut analysis = analyse(sql, &self.state.lex)?;
+        let mut analysis = analyse(sql, &self.state.common.lex)?;
         let routed = rewriter.redirect(sql, &mut analysis)?;
         let Some(mut catalog) = self.catalog_for(&analysis) else {
             return Ok(Shaped::default());
@@ -85,7 +85,7 @@ impl Session {
             digest: self.state.statements.get(&id).and_then(|it| it.digest),
             is_binary: true,
         };
-        let mut analysis = analyse(&bound.sql, &self.state.lex)?;
+        let mut analysis = analyse(&bound.sql, &self.state.common.lex)?;
         let restated = self.rewriter().restate(&bound.sql, &mut analysis)?;
         Box::pin(self.execute_text(restated.unwrap_or(bound.sql), &analysis, form)).await?;
         Ok(None)
@@ -96,7 +96,7 @@ impl Session {
         let statement = self.state.statements.get(&id)?;
         let is_plain = !bound.wants_cursor
             && statement.over_shards.is_some()
-            && statement.lex == self.state.lex
+            && statement.lex == self.state.common.lex
             && !statement.traits.intersects(Traits::ASKS_BACK)
             && self.rewriter().suspect(whole, &statement.schemas).is_none();
         let catalog = self

@@ -76,7 +76,7 @@ impl SwitchFollower<'_> {
         };
         let (text, options) = (
             decode(&sql, &self.state.charset()),
-            self.state.lex.for_utf8(),
+            self.state.common.lex.for_utf8(),
         );
         let mut names = Lexer::new(text.as_bytes(), &options).filter(|it| it.kind.is_name());
         names.any(|it| {

@@ -29,7 +29,7 @@ impl SwitchFollower<'_> {
             .shards
             .iter()
             .any(|it| self.is_connected_to(&it.replica_set))
-            && vt_sql::statements(sql, &self.state.lex)
+            && vt_sql::statements(sql, &self.state.common.lex)
                 .any(|it| matches!(it.kind, Kind::Execute { .. } | Kind::Call))
     }
 
@@ -37,9 +37,9 @@ impl SwitchFollower<'_> {
     /// that has used other moving shards, so the transaction is rolled back.
     pub(super) fn end_if_in_the_way(&mut self) {
         if self.known.replans == 0 {
-            self.known.used_moving_shards = self.state.uses_moving_shards.get();
+            self.known.used_moving_shards = self.state.common.uses_moving_shards.get();
         } else if !self.known.used_moving_shards {
-            self.state.uses_moving_shards.set(false);
+            self.state.common.uses_moving_shards.set(false);
         } else {
             let snapshot = self.worker.topology.load();
             let held = snapshot
@@ -80,7 +80,7 @@ impl SwitchFollower<'_> {
     }
 
     fn follow_move(&mut self, keyspace: &KeyspaceRoute, handover: &Handover) {
-        let mut written = self.state.written.borrow_mut();
+        let mut written = self.state.common.written.borrow_mut();
         if written.contains_key(&handover.from)
             && let Some(opened) = Written::parse(handover.opened_at.to_string().as_bytes())
         {
@@ -116,7 +116,7 @@ impl SwitchFollower<'_> {
         let has_lost_locks =
             is_own && has_first_moved && self.transaction.has_locks_at(self.state, from);
         // Plans can use further connections. Statements without a plan need the first shard, or the one that the session has chosen.
-        let home = find_replica_set(now, self.state.database.as_ref(), &[]).ok();
+        let home = find_replica_set(now, self.state.database(), &[]).ok();
         let has_home_moved = home.is_some_and(|(set, schema)| {
             set.name != *from
                 && handover
