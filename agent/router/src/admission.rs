@@ -183,7 +183,7 @@ impl<'a> Admission<'a> {
             return Ok(());
         };
         match account.user.statements_per_second_max {
-            Some(limit) if !account.seat.pace.admit(limit, Instant::now()) => {
+            Some(limit) if !account.permit.pace.admit(limit, Instant::now()) => {
                 Err(RouterError::UserStatements {
                     user: self.state.user.clone(),
                     limit,

@@ -16,7 +16,7 @@ use crate::error::RouterError;
 use crate::observe::metrics::QueryKind;
 use crate::pool::settings::Untracked;
 use crate::rights;
-use crate::state::{Sight, TransactionEnd};
+use crate::state::{TransactionEnd, Visibility};
 use crate::users::Needs;
 
 /// A text of one or several statements.
@@ -31,7 +31,7 @@ pub struct Analysis {
     pub needs: Needs,
     pub traits: Traits,
     pub untracked: Untracked,
-    pub sight: Sight,
+    pub visibility: Visibility,
     /// It sets the collation of the connection without naming it.
     pub hides_collation: bool,
     pub schemas: Vec<String>,
@@ -66,7 +66,7 @@ pub fn analyse_classified(
         needs: rights::needs(&first, sql).with(prepared.needs),
         traits: first.traits,
         untracked: untracked(&first),
-        sight: sight(&first, sql),
+        visibility: visibility(&first, sql),
         hides_collation: hides_collation(&first),
         schemas: prepared.schemas,
         ends_transaction: end_of(plan),
@@ -89,7 +89,7 @@ pub fn analyse_classified(
             analysis.may_write |= may_write(&statement);
             analysis.traits |= statement.traits;
             analysis.untracked = analysis.untracked.max(untracked(&statement));
-            analysis.sight = analysis.sight.max(sight(&statement, sql));
+            analysis.visibility = analysis.visibility.max(visibility(&statement, sql));
             analysis.hides_collation |= hides_collation(&statement);
             analysis.uploads |= uploads(&statement);
             // A commit anywhere in the text makes the outcome of the whole unknown when it is lost.
@@ -299,7 +299,7 @@ fn untracked(statement: &Statement) -> Untracked {
         .unwrap_or_default()
 }
 
-fn sight(statement: &Statement, sql: &[u8]) -> Sight {
+fn visibility(statement: &Statement, sql: &[u8]) -> Visibility {
     let may_read = |value: &[u8]| {
         let is_query = |word: &[u8]| {
             [&b"SELECT"[..], b"TABLE"]
@@ -313,22 +313,24 @@ fn sight(statement: &Statement, sql: &[u8]) -> Sight {
     // A function may read tables, and a temporary table be made of others.
     let reads_besides = Traits::STORED_FUNCTION | Traits::TEMPORARY_TABLE;
     match &statement.kind {
-        _ if statement.traits.intersects(reads_besides) => Sight::All,
+        _ if statement.traits.intersects(reads_besides) => Visibility::All,
         // The next transaction begins at once.
-        Kind::Commit(completion) | Kind::Rollback(completion) if completion.chain => Sight::All,
+        Kind::Commit(completion) | Kind::Rollback(completion) if completion.chain => {
+            Visibility::All
+        }
         Kind::Set(assignments) if assignments.iter().any(|it| may_read(it.value.of(sql))) => {
-            Sight::All
+            Visibility::All
         }
         Kind::Set(_) | Kind::SetTransaction { .. } | Kind::Commit(_) | Kind::Rollback(_) => {
-            Sight::Nothing
+            Visibility::Nothing
         }
         Kind::Insert
         | Kind::Replace
         | Kind::Update
         | Kind::Delete
         | Kind::LoadData { .. }
-        | Kind::Ddl => Sight::WithTemporaryTables,
-        _ => Sight::All,
+        | Kind::Ddl => Visibility::WithTemporaryTables,
+        _ => Visibility::All,
     }
 }
 
@@ -383,18 +385,21 @@ mod tests {
 
     #[test]
     fn what_is_seen_of_earlier_writes() {
-        for (sql, sight) in [
-            ("SET NAMES utf8mb4", Sight::Nothing),
-            ("SET @x = (select max(id) FROM t)", Sight::All),
-            ("SET @x = 1; SELECT @x", Sight::All),
-            ("SET @x = shop.newest()", Sight::All),
-            ("COMMIT", Sight::Nothing),
-            ("COMMIT AND CHAIN", Sight::All),
-            ("CREATE TABLE r (a INT)", Sight::WithTemporaryTables),
-            ("CREATE TEMPORARY TABLE r AS SELECT * FROM t", Sight::All),
-            ("UPDATE t SET a = 1", Sight::WithTemporaryTables),
+        for (sql, visibility) in [
+            ("SET NAMES utf8mb4", Visibility::Nothing),
+            ("SET @x = (select max(id) FROM t)", Visibility::All),
+            ("SET @x = 1; SELECT @x", Visibility::All),
+            ("SET @x = shop.newest()", Visibility::All),
+            ("COMMIT", Visibility::Nothing),
+            ("COMMIT AND CHAIN", Visibility::All),
+            ("CREATE TABLE r (a INT)", Visibility::WithTemporaryTables),
+            (
+                "CREATE TEMPORARY TABLE r AS SELECT * FROM t",
+                Visibility::All,
+            ),
+            ("UPDATE t SET a = 1", Visibility::WithTemporaryTables),
         ] {
-            assert_eq!(analysed(sql).sight, sight, "{sql}");
+            assert_eq!(analysed(sql).visibility, visibility, "{sql}");
         }
     }
 

@@ -58,7 +58,7 @@ use super::pool::Pool;
 pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
 use super::state::variables::Defaults;
-use super::state::{LockChange, Sight, State, TransactionEnd};
+use super::state::{LockChange, State, TransactionEnd, Visibility};
 use super::topology::Topology;
 use crate::spans::Span;
 
@@ -164,7 +164,7 @@ pub struct Request {
     pub may_write: bool,
     pub traits: Traits,
     pub untracked: Untracked,
-    pub sight: Sight,
+    pub visibility: Visibility,
     /// Keyspaces named in the text; empty: the session's own.
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
@@ -204,7 +204,7 @@ impl Request {
             may_write: false,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
-            sight: Sight::All,
+            visibility: Visibility::All,
             schemas: Vec::new(),
             ends_transaction: None,
             only_ends: false,
@@ -228,7 +228,7 @@ impl Request {
         self.may_write = analysis.may_write;
         self.traits = analysis.traits;
         self.untracked = analysis.untracked;
-        self.sight = analysis.sight;
+        self.visibility = analysis.visibility;
         self.schemas = analysis.schemas;
         self.ends_transaction = analysis.ends_transaction;
         self.savepoint = Savepoint::of(&analysis.first.kind);

@@ -40,7 +40,7 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 /// The keyspaces that statements named.
 #[derive(Default)]
 pub struct CatalogCache {
-    known: RefCell<BTreeMap<String, Rc<Known>>>,
+    known: RefCell<BTreeMap<String, Rc<CachedKeyspace>>>,
     /// Replica sets by the numbers that plans know them by.
     sets: RefCell<Vec<Rc<ReplicaSetName>>>,
     /// For the schema of each shard, that in which connections are for all shards of its replica set: names of tables are whole, and to change
@@ -67,7 +67,7 @@ impl std::fmt::Debug for CatalogCache {
 /// DDL changes no routing, and news of it may get lost. So a table's definition is read again after [`TABLE_TIME_MAX`], and with each new
 /// revision. Cached plans stay unless it has changed.
 #[derive(Clone)]
-struct Known {
+struct CachedKeyspace {
     route: Arc<KeyspaceRoute>,
     revision: Revision,
     ddl_count: u64,
@@ -186,7 +186,7 @@ impl CatalogCache {
         catalog.sources = names.filter_map(|name| self.find(snapshot, name)).collect();
     }
 
-    fn find(&self, snapshot: &RoutingSnapshot, name: &str) -> Option<Rc<Known>> {
+    fn find(&self, snapshot: &RoutingSnapshot, name: &str) -> Option<Rc<CachedKeyspace>> {
         let keyspaces = &snapshot.keyspaces;
         let index = keyspaces
             .binary_search_by(|it| it.name.as_str().cmp(name))
@@ -203,7 +203,7 @@ impl CatalogCache {
             {
                 return Some(Rc::clone(found));
             }
-            Some(found) => Known {
+            Some(found) => CachedKeyspace {
                 revision,
                 tables: found.lasting_tables(),
                 unusable_functions: Rc::default(),
@@ -224,7 +224,7 @@ impl CatalogCache {
         snapshot: &RoutingSnapshot,
         route: &Arc<KeyspaceRoute>,
         revision: Revision,
-    ) -> Known {
+    ) -> CachedKeyspace {
         if let Some(last) = route.shards.last() {
             self.sequences
                 .follow_home(route.name.as_str(), &last.schema);
@@ -233,7 +233,7 @@ impl CatalogCache {
         let compiled = text.and_then(|text| {
             let mut document = vt_vschema::Keyspace::parse(text).ok()?.document;
             if document.tables.values().any(|it| !it.source.is_empty()) {
-                let all = rules::Ready::of(snapshot);
+                let all = rules::CompiledRules::of(snapshot);
                 all.rules.qualify_sources(&mut document);
             }
             document.compile().ok()
@@ -255,7 +255,7 @@ impl CatalogCache {
             });
         }
         let ranges: Vec<_> = route.shards.iter().map(|it| it.range.clone()).collect();
-        Known {
+        CachedKeyspace {
             revision,
             ddl_count: self.ddl_count.load(Ordering::Acquire),
             unusable_functions: Rc::default(),
@@ -477,10 +477,10 @@ impl CatalogCache {
 
 /// The keyspaces of one statement.
 pub struct StatementCatalog {
-    own: Option<Rc<Known>>,
-    named: Vec<Rc<Known>>,
+    own: Option<Rc<CachedKeyspace>>,
+    named: Vec<Rc<CachedKeyspace>>,
     /// Those in which reference tables have their sources, and lookups their tables.
-    sources: Vec<Rc<Known>>,
+    sources: Vec<Rc<CachedKeyspace>>,
     /// What it learns of tables may depend on its session, and is kept for no other statement.
     pub is_private: bool,
     pub has_usual_precision: bool,
@@ -514,7 +514,7 @@ pub struct StatementCatalog {
     pub table_user: Option<Arc<User>>,
 }
 
-impl Known {
+impl CachedKeyspace {
     /// What need not be read again: that an unlisted table has no rows outside the first shard. Only a new vschema would put any there,
     /// and reading it again would take all replica sets.
     fn lasting_tables(&self) -> BTreeMap<Vec<u8>, Table> {

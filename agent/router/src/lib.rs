@@ -67,7 +67,7 @@ use self::observe::metrics::Metrics;
 use self::observe::processlist::Processlist;
 use self::observe::pulse::Pulses;
 use self::observe::recorder::Recorders;
-use self::observe::statement_log::Wanted;
+use self::observe::statement_log::LogFilter;
 use self::observe::statement_log::audit::Audit;
 use self::pool::connection::Access;
 use self::state::variables::Defaults;
@@ -214,7 +214,7 @@ pub(crate) struct Shared {
     client_write_time_max: Duration,
     reads: Defaults,
     keyspaces_by_sql: Option<ReplicaSetName>,
-    logged: Wanted,
+    logged: LogFilter,
     audit: Option<Arc<Audit>>,
     proxies: Vec<Network>,
     tracing: Option<Tracing>,
@@ -276,7 +276,7 @@ impl Router {
                 no_scatter: config.no_scatter,
             },
             keyspaces_by_sql: config.keyspaces_by_sql,
-            logged: Wanted {
+            logged: LogFilter {
                 slow: config.slow_statement,
                 one_of: config.log_one_of,
             },

@@ -3,15 +3,15 @@
 //! It knows nothing of clients. A connection is taken back only between two responses; otherwise it is closed.
 
 pub mod align;
+pub mod bucket;
 pub mod connection;
-pub mod inner;
 pub mod insert_id;
 pub mod kill;
 pub mod place;
 pub mod prepared;
 pub mod settings;
 mod shares;
-mod turns;
+mod wait_estimate;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
+use self::bucket::{Bucket, Limit, PoolKey, Slot};
 use self::connection::{Access, ConnectError, ConnectOptions, Connection, connect};
-use self::inner::{Bucket, Limit, PoolKey, Slot};
-use self::place::Place;
+use self::place::ServerPlace;
 use self::prepared::Contents;
 use self::shares::Shares;
 use super::observe::metrics::{Metrics, PoolState};
@@ -158,7 +158,7 @@ impl Pool {
     /// With `is_brief` it waits for `BRIEF_WAIT` at most.
     pub async fn checkout(
         &self,
-        place: &Place,
+        place: &ServerPlace,
         session: u64,
         is_brief: bool,
     ) -> Result<Connection, CheckoutError> {

@@ -17,7 +17,7 @@ use crate::analysis::{Analysis, analyse};
 use crate::backend::Worker;
 use crate::backend::diagnostics::Diagnostics;
 use crate::error::RouterError;
-use crate::state::{Database, Role, SYSTEM_SCHEMAS, Sight, State};
+use crate::state::{Database, Role, SYSTEM_SCHEMAS, State, Visibility};
 use crate::users::Needs;
 
 pub struct Rewriter<'a> {
@@ -156,7 +156,7 @@ impl Rewriter<'_> {
             let touches_rows = analysis.first.rest.is_some()
                 || start.is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
                 || matches!(kind, Kind::LoadData { .. } | Kind::Handler | Kind::Do)
-                || matches!(kind, Kind::Set(_) if analysis.sight != Sight::Nothing);
+                || matches!(kind, Kind::Set(_) if analysis.visibility != Visibility::Nothing);
             if touches_rows {
                 self.check_unrouted(sql, &analysis.schemas)?;
             }

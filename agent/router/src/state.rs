@@ -25,10 +25,10 @@ use vt_wire::{Capabilities, ServerStatus, collation};
 use self::variables::Variables;
 use super::error::RouterError;
 use super::observe::processlist::{KeptFor, Process, Slot};
+use super::pool::bucket::Bucket;
 use super::pool::connection::Connection;
-use super::pool::inner::Bucket;
 use super::pool::insert_id::LastInsertId;
-use super::pool::place::Place;
+use super::pool::place::ServerPlace;
 use super::pool::place::Target;
 use super::pool::settings::Settings;
 use super::users::Known;
@@ -53,7 +53,7 @@ pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
 
 /// What a statement sees of what its session wrote before, where a replica runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sight {
+pub enum Visibility {
     /// SET, COMMIT, ROLLBACK.
     Nothing,
     /// Replicas let it write to temporary tables alone, which only a session has that keeps its connection.
@@ -86,7 +86,7 @@ pub enum Broken {
 #[derive(Debug)]
 pub struct Lease {
     pub connection: Connection,
-    pub place: Rc<Place>,
+    pub place: Rc<ServerPlace>,
 }
 
 /// Why the session keeps its connection between statements.
@@ -192,9 +192,9 @@ pub struct State {
     pub has_moved: bool,
     pub next_statement_id: u32,
     pub lease: Option<Lease>,
-    pub place: Option<Rc<Place>>,
+    pub place: Option<Rc<ServerPlace>>,
     /// The same for what its plan sends somewhere: the last ones.
-    pub aimed: Vec<Rc<Place>>,
+    pub aimed: Vec<Rc<ServerPlace>>,
     /// Who answered its last read on a replica.
     pub replica: Option<Endpoint>,
     /// Where it was logged in before that server was a primary.

@@ -34,7 +34,7 @@ use self::start::Start;
 use super::backend::sink::Sink;
 use super::backend::{Failure, Request, Target, Worker, settle, single};
 use super::state::variables::Mode;
-use super::state::{Broken, Sight, State};
+use super::state::{Broken, State, Visibility};
 
 /// How the router ends a transaction. The plain words would follow the session's `completion_type`, and might begin another.
 pub const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
@@ -248,7 +248,7 @@ impl Transaction {
 #[must_use]
 pub fn may_end(request: &Request) -> bool {
     let sets_autocommit =
-        request.sight == Sight::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
+        request.visibility == Visibility::Nothing && request.traits.intersects(Traits::MAY_COMMIT);
     sets_autocommit
         || request.traits.intersects(Traits::IMPLICIT_COMMIT)
         || request.ends_transaction.is_some()

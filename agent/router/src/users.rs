@@ -249,7 +249,7 @@ impl Needs {
 #[derive(Debug)]
 pub struct Directory {
     own: ArcSwap<BTreeMap<String, Arc<Known>>>,
-    seats: Arc<Seats>,
+    limits: Arc<UserLimits>,
 }
 
 /// A user as sessions know it.
@@ -260,7 +260,7 @@ impl Directory {
     pub fn new(users: Vec<User>) -> Self {
         Self {
             own: ArcSwap::from_pointee(by_name(users)),
-            seats: Arc::default(),
+            limits: Arc::default(),
         }
     }
 
@@ -294,8 +294,8 @@ impl Directory {
 
     /// A seat for one more connection of the user, if its limit allows that.
     #[must_use]
-    pub fn take_seat(&self, user: &Known) -> Option<Seat> {
-        let mut taken = self.seats.lock();
+    pub fn take_permit(&self, user: &Known) -> Option<UserPermit> {
+        let mut taken = self.limits.lock();
         let here = taken.entry(user.name.to_string()).or_default();
         if user
             .connections_max
@@ -304,8 +304,8 @@ impl Directory {
             return None;
         }
         here.count += 1;
-        Some(Seat {
-            seats: Arc::clone(&self.seats),
+        Some(UserPermit {
+            limits: Arc::clone(&self.limits),
             name: user.name.to_string(),
             pace: Arc::clone(&here.pace),
         })
@@ -355,35 +355,35 @@ pub fn known(users: Vec<User>) -> Vec<Arc<Known>> {
 
 /// Connections of each user; as many entries as there are users with one.
 #[derive(Debug, Default)]
-struct Seats {
-    taken: Mutex<BTreeMap<String, Here>>,
+struct UserLimits {
+    taken: Mutex<BTreeMap<String, UserUsage>>,
 }
 
 /// What one user has on this router.
 #[derive(Debug, Default)]
-struct Here {
+struct UserUsage {
     count: u32,
     pace: Arc<Pace>,
 }
 
-impl Seats {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Here>> {
+impl UserLimits {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, UserUsage>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// One connection of a user, for as long as it lives.
 #[derive(Debug)]
-pub struct Seat {
-    seats: Arc<Seats>,
+pub struct UserPermit {
+    limits: Arc<UserLimits>,
     name: String,
     /// Of all connections of the user.
     pub pace: Arc<Pace>,
 }
 
-impl Drop for Seat {
+impl Drop for UserPermit {
     fn drop(&mut self) {
-        let mut taken = self.seats.lock();
+        let mut taken = self.limits.lock();
         if let Some(here) = taken.get_mut(&self.name) {
             here.count -= 1;
             if here.count == 0 {
@@ -507,13 +507,13 @@ mod tests {
     fn seats_are_counted_and_given_back() {
         let directory = Directory::new(Vec::new());
         let user = kept("app", b"x", Some(2));
-        let (first, second) = (directory.take_seat(&user), directory.take_seat(&user));
-        assert!(first.is_some() && second.is_some() && directory.take_seat(&user).is_none());
+        let (first, second) = (directory.take_permit(&user), directory.take_permit(&user));
+        assert!(first.is_some() && second.is_some() && directory.take_permit(&user).is_none());
         // A limit that was lifted meanwhile.
-        assert!(directory.take_seat(&kept("app", b"x", None)).is_some());
+        assert!(directory.take_permit(&kept("app", b"x", None)).is_some());
         drop(first);
-        assert!(directory.take_seat(&user).is_some());
+        assert!(directory.take_permit(&user).is_some());
         drop(second);
-        assert!(directory.seats.lock().is_empty(), "nothing is left behind");
+        assert!(directory.limits.lock().is_empty(), "nothing is left behind");
     }
 }

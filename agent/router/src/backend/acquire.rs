@@ -17,10 +17,10 @@ use super::settle::{keep_if_whole, survive_loss};
 use super::{Request, Worker};
 use crate::error::RouterError;
 use crate::pool::CheckoutError;
-use crate::pool::align::{AlignError, Wanted, align};
+use crate::pool::align::{AlignError, WantedState, align};
+use crate::pool::bucket::Bucket;
 use crate::pool::connection::{ConnectError, Connection};
-use crate::pool::inner::Bucket;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::state::{Lease, Role, State, Xa};
 
 /// A connection for the statement, aligned with the session; waits for a primary if need be.
@@ -120,7 +120,7 @@ async fn find(
 }
 
 /// Logs the session in where its primary will be soon. Else all sessions would do so at once, while writes wait for them.
-fn enter_successor(worker: &Worker, state: &mut State, place: &Place) {
+fn enter_successor(worker: &Worker, state: &mut State, place: &ServerPlace) {
     let is_known = |successor: &Rc<Bucket>| {
         let known = state.successor.as_ref();
         known.is_some_and(|known| Rc::ptr_eq(known, successor))
@@ -223,7 +223,7 @@ async fn keep_lease(
     let there = match resolution {
         Resolution::Ready(place) if place.is_same_server(&lease.place) => Some(Rc::clone(place)),
         // The transaction goes on where it is, in the schema that is meant now.
-        _ if may_finish && same_set => Some(Rc::new(Place {
+        _ if may_finish && same_set => Some(Rc::new(ServerPlace {
             schema: schema.clone(),
             ..(*lease.place).clone()
         })),
@@ -266,7 +266,7 @@ fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Res
 
 /// Whether the connection has other rights than the session, which keeps it only for warnings that this request does not ask for. Each
 /// refusal there would keep it again.
-fn is_outdated(state: &State, lease: &Lease, place: &Place, request: &Request) -> bool {
+fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Request) -> bool {
     let login = place.bucket.key.login.as_ref();
     state.pins.diagnostics
         && !state.is_bound()
@@ -280,9 +280,9 @@ async fn turn(
     worker: &Worker,
     state: &mut State,
     mut lease: Lease,
-    place: Rc<Place>,
+    place: Rc<ServerPlace>,
 ) -> Result<Lease, RouterError> {
-    let held = Wanted {
+    let held = WantedState {
         is_held: true,
         ..wanted(state, &place)
     };
@@ -299,8 +299,8 @@ async fn turn(
     Ok(lease)
 }
 
-fn wanted<'a>(state: &'a State, place: &'a Place) -> Wanted<'a> {
-    Wanted {
+fn wanted<'a>(state: &'a State, place: &'a ServerPlace) -> WantedState<'a> {
+    WantedState {
         session: state.id,
         collation: state.common.collation,
         settings: &state.common.settings,
@@ -312,7 +312,7 @@ fn wanted<'a>(state: &'a State, place: &'a Place) -> Wanted<'a> {
 }
 
 /// What a client is told whose database the server does not let the router use.
-fn refused_database(place: &Place, user: &str, code: ErrorCode) -> Option<RouterError> {
+fn refused_database(place: &ServerPlace, user: &str, code: ErrorCode) -> Option<RouterError> {
     let database = place.schema.as_deref().unwrap_or_default().to_owned();
     match code {
         error_code::BAD_DATABASE => Some(RouterError::UnknownDatabase(database)),
@@ -324,7 +324,7 @@ fn refused_database(place: &Place, user: &str, code: ErrorCode) -> Option<Router
     }
 }
 
-fn align_failed(place: &Place, user: &str, error: AlignError) -> RouterError {
+fn align_failed(place: &ServerPlace, user: &str, error: AlignError) -> RouterError {
     if let AlignError::Refused { code, .. } = error
         && let Some(error) = refused_database(place, user, code)
     {
@@ -352,7 +352,7 @@ enum Absent {
 async fn go_on(
     worker: &Worker,
     state: &mut State,
-    place: &Place,
+    place: &ServerPlace,
     absent: Absent,
     request: &Request,
     retries: &mut Retries,
@@ -379,7 +379,7 @@ async fn go_on(
 async fn checkout(
     worker: &Worker,
     state: &State,
-    place: &Rc<Place>,
+    place: &Rc<ServerPlace>,
 ) -> Result<Result<Connection, Absent>, RouterError> {
     loop {
         let lent = pin!(worker.pool.checkout(place, state.id, state.waits_briefly)).await;
@@ -421,7 +421,11 @@ async fn checkout(
     }
 }
 
-fn connect_failed(place: &Place, user: &str, error: ConnectError) -> Result<Absent, RouterError> {
+fn connect_failed(
+    place: &ServerPlace,
+    user: &str,
+    error: ConnectError,
+) -> Result<Absent, RouterError> {
     if let ConnectError::Refused { code, .. } = error
         && let Some(error) = refused_database(place, user, code)
     {

@@ -21,7 +21,7 @@ use super::sink::{KEPT_LENGTH_MAX, Sink};
 use super::{PreparedUse, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::pool::prepared::{Content, InUse};
 use crate::state::{Prepared, State};
 
@@ -30,7 +30,7 @@ use crate::state::{Prepared, State};
 pub enum Attempt {
     Answered(Summary),
     /// The server cannot have run it.
-    NotRun(Why),
+    NotRun(Obstacle),
     /// It was sent whole, and the answer did not come whole.
     Lost {
         sent_any: bool,
@@ -41,7 +41,7 @@ pub enum Attempt {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Why {
+pub enum Obstacle {
     /// The connection broke before everything was sent.
     Broken,
     /// The server takes no writes.
@@ -50,9 +50,9 @@ pub enum Why {
     UnknownStatement,
 }
 
-pub struct Parts<'a, 's> {
+pub struct Exchange<'a, 's> {
     pub worker: &'a Worker,
-    pub place: &'a Rc<Place>,
+    pub place: &'a Rc<ServerPlace>,
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
@@ -60,10 +60,10 @@ pub struct Parts<'a, 's> {
     pub must_live: bool,
 }
 
-impl Parts<'_, '_> {
+impl Exchange<'_, '_> {
     pub async fn run(&mut self, request: &mut Request) -> Attempt {
         if self.must_live && self.connection.channel.is_disturbed() {
-            return Attempt::NotRun(Why::Broken);
+            return Attempt::NotRun(Obstacle::Broken);
         }
         let deadline = (self.worker.statement_time_max).map(|time| Instant::now() + time);
         let prelude = match pin!(self.prepare_prelude(request, deadline)).await {
@@ -72,7 +72,7 @@ impl Parts<'_, '_> {
         };
         self.connection.is_busy = true;
         if pin!(self.send(&prelude, &request.wire)).await.is_err() {
-            return Attempt::NotRun(Why::Broken);
+            return Attempt::NotRun(Obstacle::Broken);
         }
         let statement_id = match request.prepared {
             Some(PreparedUse::Prepare(id)) => Some(id),
@@ -308,15 +308,15 @@ impl Parts<'_, '_> {
                 if let Some(content) = statement.and_then(|it| it.content.as_ref()) {
                     self.connection.statements.forget(content.number);
                 }
-                Attempt::NotRun(Why::UnknownStatement)
+                Attempt::NotRun(Obstacle::UnknownStatement)
             }
-            NotRun::ReadOnly => Attempt::NotRun(Why::ReadOnly),
+            NotRun::ReadOnly => Attempt::NotRun(Obstacle::ReadOnly),
         }
     }
 }
 
 #[must_use]
-pub fn endpoint_text(place: &Place) -> String {
+pub fn endpoint_text(place: &ServerPlace) -> String {
     format!("{}:{}", place.endpoint().host, place.endpoint().port)
 }
 

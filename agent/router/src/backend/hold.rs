@@ -66,11 +66,15 @@ impl Hold {
     }
 
     /// Takes a place for a statement of `length` bytes; dropping the place gives it back.
-    pub fn enter(self: &Arc<Self>, replica_set: &str, length: usize) -> Result<Place, RouterError> {
+    pub fn enter(
+        self: &Arc<Self>,
+        replica_set: &str,
+        length: usize,
+    ) -> Result<HoldPlace, RouterError> {
         let statements = self.statements.fetch_add(1, Ordering::Relaxed) + 1;
         let bytes = self.bytes.fetch_add(length, Ordering::Relaxed) + length;
         self.metrics.held.inc();
-        let place = Place {
+        let place = HoldPlace {
             hold: Arc::clone(self),
             length,
             deadline: Instant::now() + self.limits.time,
@@ -94,13 +98,13 @@ impl Hold {
 
 /// The right of one statement to wait.
 #[derive(Debug)]
-pub struct Place {
+pub struct HoldPlace {
     hold: Arc<Hold>,
     length: usize,
     deadline: Instant,
 }
 
-impl Place {
+impl HoldPlace {
     #[must_use]
     pub fn deadline(&self) -> Instant {
         self.deadline
@@ -112,7 +116,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for HoldPlace {
     fn drop(&mut self) {
         self.hold.statements.fetch_sub(1, Ordering::Relaxed);
         self.hold.bytes.fetch_sub(self.length, Ordering::Relaxed);

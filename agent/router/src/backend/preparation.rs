@@ -12,13 +12,13 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::response::ErrPacket;
 use vt_wire::scanner::Answer;
 
-use super::attempt::{Attempt, Parts, Why, endpoint_text};
+use super::attempt::{Attempt, Exchange, Obstacle, endpoint_text};
 use super::relay::{ended, given_up, until};
 use crate::error::RouterError;
 use crate::pool::connection::{ConnectError, OwnAnswer};
 use crate::pool::kill::Running;
 
-impl Parts<'_, '_> {
+impl Exchange<'_, '_> {
     /// Lets the server prepare what it shall know by `number`; returns its own word for it.
     pub(super) async fn prepare_anew(
         &mut self,
@@ -69,7 +69,7 @@ impl Parts<'_, '_> {
                 tokio::select! {
                     biased;
                     answers = &mut exchange => break answers,
-                    () = given_up(worker, place) => return Err(Attempt::NotRun(Why::Broken)),
+                    () = given_up(worker, place) => return Err(Attempt::NotRun(Obstacle::Broken)),
                     () = process.interrupted(), if !is_ending => {}
                     () = until(deadline), if !is_ending => is_late = true,
                     () = ended(process), if is_ending => return Err(abandoned()),
@@ -86,7 +86,7 @@ impl Parts<'_, '_> {
                 let broken = RouterError::BackendProtocol { endpoint, reason };
                 Err(Attempt::Refused(broken))
             }
-            Ok(None) | Err(_) => Err(Attempt::NotRun(Why::Broken)),
+            Ok(None) | Err(_) => Err(Attempt::NotRun(Obstacle::Broken)),
         }
     }
 }

@@ -17,8 +17,8 @@ use vt_wire::scanner::Answer;
 use super::{PreparedUse, Request, Worker};
 use crate::observe::metrics::ReadOutcome;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
-use crate::state::{Lease, Role, Sight, State, Written};
+use crate::pool::place::ServerPlace;
+use crate::state::{Lease, Role, State, Visibility, Written};
 
 /// How long a session's own writes are awaited on a replica, unless configured: replicas of a healthy cluster need a few
 /// milliseconds, and an application that waits longer gains nothing over asking the primary.
@@ -83,14 +83,14 @@ fn may_leave_primary(state: &State, request: &Request) -> bool {
 
 /// What a replica has to have applied before the statement is run there; `None`: it sees nothing of it, or nothing was written.
 #[must_use]
-pub fn awaited(state: &State, request: &Request, place: &Place) -> Option<Written> {
+pub fn awaited(state: &State, request: &Request, place: &ServerPlace) -> Option<Written> {
     if place.kind != Some(TabletKind::Replica) {
         return None;
     }
-    let sees = match request.sight {
-        Sight::Nothing => request.ends_transaction.is_some() && state.chains(),
-        Sight::WithTemporaryTables => state.is_bound(),
-        Sight::All => true,
+    let sees = match request.visibility {
+        Visibility::Nothing => request.ends_transaction.is_some() && state.chains(),
+        Visibility::WithTemporaryTables => state.is_bound(),
+        Visibility::All => true,
     };
     let written = state
         .common

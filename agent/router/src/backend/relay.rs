@@ -26,7 +26,7 @@ use crate::error::RouterError;
 use crate::observe::processlist::Process;
 use crate::pool::connection::Connection;
 use crate::pool::kill::Running;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::state::{Role, State};
 
 /// How long a server that was replaced may still finish an answer that has begun.
@@ -74,7 +74,7 @@ pub enum Relayed {
 /// Passes one answer on.
 pub struct Relay<'a, 's> {
     pub worker: &'a Worker,
-    pub place: &'a Place,
+    pub place: &'a ServerPlace,
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
@@ -492,7 +492,7 @@ pub async fn ended(process: &Process) {
 }
 
 /// Returns when the server at `place` has been replaced and its time after that is over. One that has its place again meanwhile was not.
-async fn replaced(worker: &Worker, place: &Place, grace: Duration) {
+async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     let grace = match place.is_primary() {
         true => grace,
         false => grace.max(REPLICA_GRACE),
@@ -511,7 +511,7 @@ async fn replaced(worker: &Worker, place: &Place, grace: Duration) {
 async fn becomes(
     replaced: bool,
     worker: &Worker,
-    place: &Place,
+    place: &ServerPlace,
     changes: &mut watch::Receiver<u64>,
 ) {
     while place.is_replaced(&worker.topology.load()) != replaced {
@@ -522,7 +522,7 @@ async fn becomes(
 }
 
 /// Returns when it makes no sense any more to wait until the server at `place` begins to take or to answer something.
-pub async fn given_up(worker: &Worker, place: &Place) {
+pub async fn given_up(worker: &Worker, place: &ServerPlace) {
     replaced(worker, place, REPLACED_BEGIN_GRACE).await;
 }
 

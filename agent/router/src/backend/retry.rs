@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Request, Worker};
-use crate::backend::hold::Place as HoldPlace;
+use crate::backend::hold::HoldPlace;
 use crate::error::RouterError;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::state::{Role, State};
 
 /// While held, a statement tries again this often even if no news came: the server may be back
@@ -63,7 +63,12 @@ impl Retries {
 }
 
 /// A write outside of a transaction, and the beginning of one, to a primary that hands over soon.
-pub fn must_slow_down(place: &Place, state: &State, request: &Request, retries: &Retries) -> bool {
+pub fn must_slow_down(
+    place: &ServerPlace,
+    state: &State,
+    request: &Request,
+    retries: &Retries,
+) -> bool {
     place.is_slowed && !retries.had_turn && !request.is_read_only && !state.is_in_transaction()
 }
 
@@ -79,7 +84,7 @@ fn count_held(worker: &Worker, request: &Request, since: Instant) {
 pub async fn slow_down(
     worker: &Worker,
     state: &mut State,
-    place: &Place,
+    place: &ServerPlace,
     request: &Request,
     retries: &mut Retries,
 ) -> Result<(), RouterError> {

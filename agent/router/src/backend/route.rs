@@ -19,8 +19,8 @@ use super::reads::role_for;
 use super::{Request, Worker};
 use crate::catalog::is_sharded;
 use crate::error::RouterError;
-use crate::pool::inner::{Login, PoolKey, Purpose};
-use crate::pool::place::Place;
+use crate::pool::bucket::{Login, PoolKey, Purpose};
+use crate::pool::place::ServerPlace;
 use crate::state::{Database, Role, State};
 use crate::users::Known;
 
@@ -30,7 +30,7 @@ const AIMED_MAX: usize = 16;
 /// What is known of where to go.
 #[derive(Debug)]
 pub enum Resolution {
-    Ready(Rc<Place>),
+    Ready(Rc<ServerPlace>),
     /// The primary moves, or no fit replica is there now.
     Wait {
         replica_set: String,
@@ -115,7 +115,7 @@ pub fn resolve(
             .pool
             .share(&snapshot, (&set.name, &server.endpoint), it)
     });
-    let place = Rc::new(Place {
+    let place = Rc::new(ServerPlace {
         replica_set: set.name.clone(),
         share,
         bucket: worker.pool.bucket(&key(server)),
@@ -156,7 +156,7 @@ fn keyspace_of<'a>(
 }
 
 /// Keeps the place for the session's next statements of this kind.
-fn remember(state: &mut State, request: &Request, place: &Rc<Place>) {
+fn remember(state: &mut State, request: &Request, place: &Rc<ServerPlace>) {
     if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
         state.replica = Some(place.endpoint().clone());
     }
@@ -199,7 +199,7 @@ fn known_place(
     state: &State,
     request: &Request,
     kind: Option<TabletKind>,
-) -> Option<Rc<Place>> {
+) -> Option<Rc<ServerPlace>> {
     let known = match &request.target {
         Some(target) => {
             let mut aimed = state.aimed.iter().rev();
@@ -216,7 +216,7 @@ fn known_place(
         }
         None => None,
     };
-    let is_current = |place: &&Rc<Place>| {
+    let is_current = |place: &&Rc<ServerPlace>| {
         place.kind == kind
             && worker.topology.is_current(&place.snapshot)
             && !worker.is_shunned(place.endpoint())
@@ -224,7 +224,7 @@ fn known_place(
     known.filter(is_current).cloned()
 }
 
-type Found<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
+type SetAndSchema<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
 
 /// Whether the session's own keyspace has shards, or may have.
 fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
@@ -242,7 +242,7 @@ pub fn find_set<'a>(
     snapshot: &'a RoutingSnapshot,
     state: &'a State,
     request: &'a Request,
-) -> Result<Found<'a>, RouterError> {
+) -> Result<SetAndSchema<'a>, RouterError> {
     let Some(target) = &request.target else {
         let (set, schema) = find_replica_set(snapshot, state.database(), &request.schemas)?;
         let held = held_set(state, request).filter(|_| !needs_keyspace(snapshot, state, request));
@@ -259,7 +259,7 @@ pub fn find_replica_set<'a>(
     snapshot: &'a RoutingSnapshot,
     database: Option<&'a Database>,
     schemas: &[String],
-) -> Result<Found<'a>, RouterError> {
+) -> Result<SetAndSchema<'a>, RouterError> {
     let own = match database {
         Some(Database::Keyspace { name, .. }) => {
             let keyspace = snapshot

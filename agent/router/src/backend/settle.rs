@@ -12,9 +12,9 @@ use super::{Failure, PreparedUse, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::align;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::pool::settings::Untracked;
-use crate::state::{Broken, Lease, Sight, State, TransactionEnd, Xa};
+use crate::state::{Broken, Lease, State, TransactionEnd, Visibility, Xa};
 
 /// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
 pub const READ_ONLY_TRANSACTION: u16 = 1792;
@@ -77,7 +77,7 @@ pub fn after_loss(
             .traits
             .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT);
     // SET leaves nothing on a server but in its session, unless it ends a transaction.
-    let only_sets = request.sight == Sight::Nothing
+    let only_sets = request.visibility == Visibility::Nothing
         && request.ends_transaction.is_none()
         && !state.is_in_transaction()
         && !state.may_have_ended;
@@ -241,7 +241,12 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
     state.pins.state |= request.traits.contains(Traits::ADVISORY_LOCK) && !is_counted;
 }
 
-pub fn keep_if_whole(worker: &Worker, state: &mut State, connection: Connection, place: Rc<Place>) {
+pub fn keep_if_whole(
+    worker: &Worker,
+    state: &mut State,
+    connection: Connection,
+    place: Rc<ServerPlace>,
+) {
     if !connection.is_at_boundary() {
         return;
     }
@@ -308,9 +313,9 @@ mod tests {
                 asked,
                 Asked::Read | Asked::Write | Asked::WriteThenRollback | Asked::Set
             ),
-            sight: match asked {
-                Asked::Set => Sight::Nothing,
-                _ => Sight::All,
+            visibility: match asked {
+                Asked::Set => Visibility::Nothing,
+                _ => Visibility::All,
             },
             traits: match asked {
                 Asked::Set => Traits::MAY_COMMIT,

@@ -11,14 +11,14 @@ use vt_proto::topology::TabletKind;
 use vt_wire::scanner::Summary;
 
 use super::acquire::acquire;
-use super::attempt::{Attempt, Parts, Why};
+use super::attempt::{Attempt, Exchange, Obstacle};
 use super::retry::{Retries, wait};
 use super::settle::{after_loss, keep_if_whole, settle, survive_loss};
 use super::sink::Sink;
 use super::{Failure, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::spans::Server;
 use crate::state::{Lease, Role, State};
 
@@ -39,7 +39,7 @@ pub async fn run(
             span.waited += since.elapsed();
             span.server = Some(server(&place, &connection));
         }
-        let mut parts = Parts {
+        let mut exchange = Exchange {
             worker,
             place: &place,
             connection: &mut connection,
@@ -47,7 +47,7 @@ pub async fn run(
             state,
             must_live: !request.is_read_only || retries.was_lost,
         };
-        let attempt = pin!(parts.run(request)).await;
+        let attempt = pin!(exchange.run(request)).await;
         let why = match attempt {
             Attempt::Answered(summary) => {
                 let lease = Lease { connection, place };
@@ -63,12 +63,12 @@ pub async fn run(
                 keep_if_whole(worker, state, connection, place);
                 return Err(error.into());
             }
-            Attempt::NotRun(Why::UnknownStatement) if !retries.was_forgotten => {
+            Attempt::NotRun(Obstacle::UnknownStatement) if !retries.was_forgotten => {
                 retries.was_forgotten = true;
                 state.lease = Some(Lease { connection, place });
                 continue;
             }
-            Attempt::NotRun(Why::UnknownStatement) => {
+            Attempt::NotRun(Obstacle::UnknownStatement) => {
                 keep_if_whole(worker, state, connection, place);
                 return Err(RouterError::UnknownStatement(0).into());
             }
@@ -86,7 +86,7 @@ pub async fn run(
                 if retries.was_so_before(has_ended) {
                     return Err(RouterError::OutcomeUnknown { replica_set }.into());
                 }
-                Why::Broken
+                Obstacle::Broken
             }
         };
         let next = before_next(worker, state, &place, request, &mut retries, why);
@@ -95,7 +95,7 @@ pub async fn run(
 }
 
 /// The server as a span names it.
-fn server(place: &Place, connection: &Connection) -> Server {
+fn server(place: &ServerPlace, connection: &Connection) -> Server {
     Server {
         endpoint: place.endpoint().clone(),
         role: match place.kind {
@@ -111,17 +111,17 @@ fn server(place: &Place, connection: &Connection) -> Server {
 async fn before_next(
     worker: &Worker,
     state: &mut State,
-    place: &Place,
+    place: &ServerPlace,
     request: &Request,
     retries: &mut Retries,
-    why: Why,
+    why: Obstacle,
 ) -> Result<(), RouterError> {
-    if why == Why::ReadOnly && !place.is_primary() {
+    if why == Obstacle::ReadOnly && !place.is_primary() {
         // It writes although it reads alone by its text.
         retries.at_primary = true;
         return Ok(());
     }
-    if why == Why::Broken {
+    if why == Obstacle::Broken {
         // What lies idle beside a broken connection is likely broken as well.
         drop(place.bucket.take_stale(Instant::now(), Duration::ZERO));
         if !std::mem::replace(&mut retries.was_broken, true) {

@@ -7,7 +7,7 @@ use vt_wire::packet::put_packet;
 use vt_wire::scanner::Answer;
 
 use super::Request;
-use super::attempt::{Attempt, Parts, Why};
+use super::attempt::{Attempt, Exchange, Obstacle};
 use super::relay::given_up;
 use crate::pool::connection::CONNECT_TIME_MAX;
 use crate::state::Xa;
@@ -15,7 +15,7 @@ use crate::state::Xa;
 /// With a limit of its own, because the session's `sql_select_limit` may be 0.
 pub const IS_CLOSED: &str = "SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
 
-impl Parts<'_, '_> {
+impl Exchange<'_, '_> {
     /// Within its XA transaction a session has asked before.
     pub(super) fn needs_open_server(&self, request: &Request) -> bool {
         request.traits.intersects(Traits::OF_XA)
@@ -36,9 +36,9 @@ impl Parts<'_, '_> {
         match answers.as_deref() {
             Some([answer]) if answer.error.is_none() => match answer.summary.rows {
                 0 => Ok(()),
-                _ => Err(Attempt::NotRun(Why::ReadOnly)),
+                _ => Err(Attempt::NotRun(Obstacle::ReadOnly)),
             },
-            _ => Err(Attempt::NotRun(Why::Broken)),
+            _ => Err(Attempt::NotRun(Obstacle::Broken)),
         }
     }
 }

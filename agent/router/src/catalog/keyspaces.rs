@@ -9,7 +9,7 @@ use vt_planner::sharding::Shard;
 use vt_proto::routing::RoutingSnapshot;
 use vt_vschema::CompiledKeyspace;
 
-use super::{Known, Names, StatementCatalog, is_open};
+use super::{CachedKeyspace, Names, StatementCatalog, is_open};
 use crate::pool::place::Target;
 
 /// A sharded keyspace as its clients name it, and the shard that answers for it.
@@ -29,7 +29,7 @@ impl StatementCatalog {
     }
 
     /// The keyspace that keeps the statement's plan, if it concerns no other.
-    pub(super) fn only(&self) -> Option<&Known> {
+    pub(super) fn only(&self) -> Option<&CachedKeyspace> {
         let first = self.own.as_ref().or(self.named.first())?;
         self.named
             .iter()
@@ -38,7 +38,7 @@ impl StatementCatalog {
             .filter(|_| self.chosen.is_none() && self.temporary_tables.is_empty())
     }
 
-    pub(super) fn find(&self, keyspace: &str) -> Option<&Rc<Known>> {
+    pub(super) fn find(&self, keyspace: &str) -> Option<&Rc<CachedKeyspace>> {
         let mut all = self.own.iter().chain(&self.named).chain(&self.sources);
         all.find(|it| it.route.name.as_str() == keyspace)
     }

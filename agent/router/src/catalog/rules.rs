@@ -11,16 +11,16 @@ use vt_sql::{LexOptions, Lexer};
 use vt_vschema::{Keyspace, TableName, Vschema};
 
 #[derive(Default)]
-pub struct Cache(RefCell<Option<(Arc<RoutingSnapshot>, Rc<Ready>)>>);
+pub struct Cache(RefCell<Option<(Arc<RoutingSnapshot>, Rc<CompiledRules>)>>);
 
-pub struct Ready {
+pub struct CompiledRules {
     pub rules: Rules,
     /// The names that mean another table, by table and keyspace. An empty keyspace: in a session without a database.
     redirected: BTreeMap<Vec<u8>, BTreeSet<String>>,
 }
 
 impl Cache {
-    pub fn of(&self, snapshot: Arc<RoutingSnapshot>) -> Rc<Ready> {
+    pub fn of(&self, snapshot: Arc<RoutingSnapshot>) -> Rc<CompiledRules> {
         let mut known = self.0.borrow_mut();
         let ready = match known.take() {
             Some((old, ready))
@@ -28,14 +28,14 @@ impl Cache {
             {
                 ready
             }
-            _ => Rc::new(Ready::of(&snapshot)),
+            _ => Rc::new(CompiledRules::of(&snapshot)),
         };
         *known = Some((snapshot, Rc::clone(&ready)));
         ready
     }
 }
 
-impl Ready {
+impl CompiledRules {
     pub(super) fn of(snapshot: &RoutingSnapshot) -> Self {
         let mut whole = Vschema::default();
         let mut redirected = BTreeMap::<_, BTreeSet<_>>::new();

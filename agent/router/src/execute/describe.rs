@@ -15,7 +15,7 @@ use crate::backend::renamed::packets;
 use crate::backend::{Failure, Savepoint};
 use crate::catalog::{Origins, StatementCatalog, is_open};
 use crate::error::RouterError;
-use crate::state::Sight;
+use crate::state::Visibility;
 
 /// Finds the parameters and columns of a statement.
 pub struct Describer<'e, 'a> {
@@ -43,8 +43,8 @@ impl Describer<'_, '_> {
         let needs_router = analysis.traits.intersects(Traits::ASKS_BACK)
             || Savepoint::of(&analysis.first.kind).is_some();
         let plain = needs_router.then(|| self.executor.here(sql));
-        let assignment =
-            variables::as_query(&analysis.first, sql).filter(|_| analysis.sight != Sight::Nothing);
+        let assignment = variables::as_query(&analysis.first, sql)
+            .filter(|_| analysis.visibility != Visibility::Nothing);
         let sql = assignment.as_deref().unwrap_or(sql);
         if analysis.traits.contains(Traits::STORED_FUNCTION) && catalog.chosen.is_none() {
             Box::pin(self.executor.check_functions(catalog, analysis, sql)).await?;

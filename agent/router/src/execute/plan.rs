@@ -14,7 +14,7 @@ use crate::analysis::{Analysis, analyse, is_query};
 use crate::backend::{Failure, Target};
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
-use crate::state::{Sight, Xa};
+use crate::state::{Visibility, Xa};
 use crate::transaction::concerns_lock;
 use crate::users::Needs;
 
@@ -147,7 +147,7 @@ impl Executor<'_> {
         }
         // SET and DO may read tables, too.
         let is_plain = match statement.kind {
-            Kind::Set(_) => analysis.sight == Sight::Nothing,
+            Kind::Set(_) => analysis.visibility == Visibility::Nothing,
             Kind::Do => analysis.needs == Needs::NONE,
             _ => true,
         };

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use vt_wire::scanner::Summary;
 
 use crate::backend::{Failure, PreparedUse, Request, Worker};
-use crate::observe::digests::{DigestId, Outcome};
+use crate::observe::digests::{DigestId, DigestSample};
 use crate::observe::metrics::ErrorClass;
-use crate::observe::statement_log::Line;
+use crate::observe::statement_log::LogReason;
 use crate::spans::{Problem, Span};
 use crate::state::State;
 
@@ -21,7 +21,7 @@ pub(super) fn record(
     let (elapsed, summary) = (started.elapsed(), result.ok());
     worker.metrics.latency.observe(elapsed.as_secs_f64());
     if let Some(digest) = request.digest {
-        let outcome = Outcome {
+        let outcome = DigestSample {
             elapsed,
             is_error: summary.is_none_or(|summary| summary.error.is_some()),
             rows: summary.map_or(0, |summary| summary.rows),
@@ -78,7 +78,7 @@ fn end_span(
 }
 
 /// Also logs a slow or sampled statement, as its digest: literals do not belong in a log.
-pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: Outcome) {
+pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: DigestSample) {
     worker.digests.record(digest, outcome);
     let Some(line) = worker.statement_log.admit(outcome.elapsed, Instant::now()) else {
         return;
@@ -87,8 +87,8 @@ pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: 
         return;
     };
     let (left_out, what) = match line {
-        Line::Slow { left_out } => (left_out, "slow statement"),
-        Line::Sample { left_out } => (left_out, "sampled statement"),
+        LogReason::Slow { left_out } => (left_out, "slow statement"),
+        LogReason::Sample { left_out } => (left_out, "sampled statement"),
     };
     tracing::info!(
         took_us = outcome.elapsed.as_micros(),

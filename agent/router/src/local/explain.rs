@@ -34,7 +34,7 @@ fn facts(worker: &Worker, state: &mut State, analysis: Analysis) -> Facts {
     let mut request = Request::new(Vec::new(), vt_wire::scanner::Answer::Results);
     request.is_read_only = analysis.is_read_only;
     request.traits = analysis.traits;
-    request.sight = analysis.sight;
+    request.visibility = analysis.visibility;
     request.schemas = analysis.schemas;
     request.ends_transaction = analysis.ends_transaction;
     let declared = state.role();

@@ -105,7 +105,7 @@ impl Default for Figures {
 
 /// One statement that has ended.
 #[derive(Debug, Clone, Copy)]
-pub struct Outcome {
+pub struct DigestSample {
     pub elapsed: Duration,
     pub is_error: bool,
     pub rows: u64,
@@ -231,7 +231,7 @@ impl ThreadDigests {
     }
 
     /// Counts a statement.
-    pub fn record(&self, id: DigestId, outcome: Outcome) {
+    pub fn record(&self, id: DigestId, outcome: DigestSample) {
         if let Some(digest) = self.lock().digests.get_mut(&id) {
             digest.figures.record(outcome);
         }
@@ -252,7 +252,7 @@ impl ThreadDigests {
 }
 
 impl Figures {
-    fn record(&mut self, outcome: Outcome) {
+    fn record(&mut self, outcome: DigestSample) {
         self.count += 1;
         self.errors += u64::from(outcome.is_error);
         self.rows += outcome.rows;
@@ -353,8 +353,8 @@ fn end_of(bucket: usize) -> Duration {
 mod tests {
     use super::*;
 
-    fn outcome(milliseconds: u64) -> Outcome {
-        Outcome {
+    fn outcome(milliseconds: u64) -> DigestSample {
+        DigestSample {
             elapsed: Duration::from_millis(milliseconds),
             is_error: false,
             rows: 1,
@@ -387,7 +387,7 @@ mod tests {
             thread.record(id, outcome(2));
         }
         let id = one.find("app", "shop", b"DELETE FROM t", &options);
-        let failed = Outcome {
+        let failed = DigestSample {
             is_error: true,
             ..outcome(1)
         };

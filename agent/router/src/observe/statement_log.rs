@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Which statements are wanted in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Wanted {
+pub struct LogFilter {
     /// What takes so long is slow; `None`: nothing is.
     pub slow: Option<Duration>,
     /// One of so many is a sample; `None`: none is.
@@ -25,7 +25,7 @@ pub struct Wanted {
 
 /// Why a statement gets a line, and how many got none since the line before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Line {
+pub enum LogReason {
     Slow { left_out: u64 },
     Sample { left_out: u64 },
 }
@@ -33,7 +33,7 @@ pub enum Line {
 /// The log of one thread.
 #[derive(Debug)]
 pub struct StatementLog {
-    wanted: Wanted,
+    wanted: LogFilter,
     slow: Limited,
     samples: Limited,
     /// Statements since the last sample.
@@ -51,7 +51,7 @@ struct Limited {
 
 impl StatementLog {
     #[must_use]
-    pub fn new(wanted: Wanted) -> Self {
+    pub fn new(wanted: LogFilter) -> Self {
         Self {
             wanted,
             slow: Limited::new(SLOW_LINES_MAX),
@@ -61,14 +61,14 @@ impl StatementLog {
     }
 
     /// Whether a statement that took so long gets a line.
-    pub fn admit(&self, elapsed: Duration, now: Instant) -> Option<Line> {
+    pub fn admit(&self, elapsed: Duration, now: Instant) -> Option<LogReason> {
         let is_sample = self.is_sample();
         if self.wanted.slow.is_some_and(|limit| elapsed >= limit) {
             let left_out = self.slow.admit(now)?;
-            return Some(Line::Slow { left_out });
+            return Some(LogReason::Slow { left_out });
         }
         let left_out = is_sample.then(|| self.samples.admit(now)).flatten()?;
-        Some(Line::Sample { left_out })
+        Some(LogReason::Sample { left_out })
     }
 
     fn is_sample(&self) -> bool {
@@ -115,12 +115,12 @@ mod tests {
 
     #[test]
     fn slow_ones_get_a_line_and_many_of_them_are_counted() {
-        let log = StatementLog::new(Wanted {
+        let log = StatementLog::new(LogFilter {
             slow: Some(SLOW),
             one_of: None,
         });
         let start = Instant::now();
-        let line = |left_out| Some(Line::Slow { left_out });
+        let line = |left_out| Some(LogReason::Slow { left_out });
         let fast = SLOW.saturating_sub(Duration::from_micros(1));
         assert_eq!(log.admit(fast, start), None);
         for _ in 0..SLOW_LINES_MAX {
@@ -131,13 +131,13 @@ mod tests {
         }
         assert_eq!(log.admit(SLOW, start + PERIOD), line(7));
         assert_eq!(log.admit(SLOW, start + PERIOD), line(0));
-        let none = StatementLog::new(Wanted::default());
+        let none = StatementLog::new(LogFilter::default());
         assert_eq!(none.admit(SLOW, start), None);
     }
 
     #[test]
     fn one_of_so_many_is_a_sample() {
-        let log = StatementLog::new(Wanted {
+        let log = StatementLog::new(LogFilter {
             slow: Some(SLOW),
             one_of: NonZeroU32::new(3),
         });
@@ -147,20 +147,20 @@ mod tests {
         let lines: String = lines
             .map(|elapsed| match log.admit(elapsed, now) {
                 None => '-',
-                Some(Line::Slow { .. }) => 'S',
-                Some(Line::Sample { .. }) => 's',
+                Some(LogReason::Slow { .. }) => 'S',
+                Some(LogReason::Sample { .. }) => 's',
             })
             .iter()
             .collect();
         // One that is slow as well has one line.
         assert_eq!(lines, "--s-SS--s");
-        let all = StatementLog::new(Wanted {
+        let all = StatementLog::new(LogFilter {
             slow: None,
             one_of: NonZeroU32::new(1),
         });
         let lines = (0..SAMPLE_LINES_MAX + 5).filter_map(|_| all.admit(fast, now));
         assert_eq!(lines.count() as u32, SAMPLE_LINES_MAX);
         let next = all.admit(fast, now + PERIOD);
-        assert_eq!(next, Some(Line::Sample { left_out: 5 }));
+        assert_eq!(next, Some(LogReason::Sample { left_out: 5 }));
     }
 }

@@ -27,7 +27,7 @@ const LAST_INSERT_ID: &[u8] = b"SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1"
 
 /// The state that a session expects.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct WantedState<'a> {
     pub session: u64,
     pub collation: u8,
     pub settings: &'a Rc<Settings>,
@@ -75,7 +75,7 @@ impl Batch {
 }
 
 /// Makes `connection` the session's own.
-pub async fn align(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), AlignError> {
+pub async fn align(connection: &mut Connection, wanted: WantedState<'_>) -> Result<(), AlignError> {
     let is_own = connection.owner == Some(wanted.session);
     let same_schema = connection.schema.as_deref() == schema_for(connection, &wanted);
     if is_own
@@ -91,14 +91,14 @@ pub async fn align(connection: &mut Connection, wanted: Wanted<'_>) -> Result<()
     Box::pin(change(connection, wanted)).await
 }
 
-fn schema_for<'a>(connection: &Connection, wanted: &Wanted<'a>) -> Option<&'a str> {
+fn schema_for<'a>(connection: &Connection, wanted: &WantedState<'a>) -> Option<&'a str> {
     match (wanted.schema, &connection.schema) {
         (None, Some(_)) => Some(NEUTRAL_SCHEMA),
         (schema, _) => schema.map(|schema| &**schema),
     }
 }
 
-async fn change(connection: &mut Connection, wanted: Wanted<'_>) -> Result<(), AlignError> {
+async fn change(connection: &mut Connection, wanted: WantedState<'_>) -> Result<(), AlignError> {
     let (is_own, schema) = (
         connection.owner == Some(wanted.session),
         schema_for(connection, &wanted),
@@ -194,7 +194,7 @@ fn add_reset(batch: &mut Batch, collation_id: u8) -> Result<(), AlignError> {
 fn add_settings(
     batch: &mut Batch,
     connection: &Connection,
-    wanted: &Wanted<'_>,
+    wanted: &WantedState<'_>,
     from_scratch: bool,
     insert_id: Option<u64>,
 ) {

@@ -28,7 +28,7 @@ use vt_wire::response::ErrPacket;
 use vt_wire::scanner::{Answer, Event, ResponseScanner, Summary};
 use vt_wire::{Capabilities, Malformed};
 
-use super::inner::{Login, Slot};
+use super::bucket::{Login, Slot};
 use super::insert_id::InsertId;
 use super::prepared::Statements;
 use super::settings::Settings;

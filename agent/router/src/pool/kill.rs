@@ -15,8 +15,8 @@ use vt_wire::packet::put_packet;
 use vt_wire::scanner::Answer;
 
 use super::Pool;
+use super::bucket::Login;
 use super::connection::{ConnectError, ConnectOptions, Connection, connect};
-use super::inner::Login;
 
 /// Connections of one router thread that end what others run. More wait: clients that leave all at once are no reason to
 /// ask the server for as many connections more.

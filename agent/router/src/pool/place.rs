@@ -9,7 +9,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::{RoutingSnapshot, ShardRoute};
 use vt_proto::topology::{Endpoint, TabletKind};
 
-use super::inner::{Bucket, Limit, Purpose};
+use super::bucket::{Bucket, Limit, Purpose};
 
 /// Where a part of a sharded keyspace lies. A clone allocates nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl Target {
 
 /// A server for a session's statements, and the pool's bucket for it.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct ServerPlace {
     /// The snapshot that said so.
     pub snapshot: Arc<RoutingSnapshot>,
     pub replica_set: ReplicaSetName,
@@ -48,7 +48,7 @@ pub struct Place {
     pub kind: Option<TabletKind>,
 }
 
-impl Place {
+impl ServerPlace {
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         &self.bucket.key.endpoint
@@ -61,7 +61,7 @@ impl Place {
 
     /// Do both lead to the same server, for the same purpose?
     #[must_use]
-    pub fn is_same_server(&self, other: &Place) -> bool {
+    pub fn is_same_server(&self, other: &ServerPlace) -> bool {
         let (key, other_key) = (&self.bucket.key, &other.bucket.key);
         self.replica_set == other.replica_set
             && key.endpoint == other_key.endpoint

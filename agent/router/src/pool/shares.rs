@@ -12,7 +12,7 @@ use vt_proto::ids::ReplicaSetName;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::topology::Endpoint;
 
-use super::inner::Limit;
+use super::bucket::Limit;
 
 /// The connections that one keyspace leaves to the others: an eighth. A pool of fewer than four has none to spare.
 fn reserve(connections: usize) -> usize {

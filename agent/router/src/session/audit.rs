@@ -15,7 +15,7 @@ use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
 use crate::error::{CommitError, RouterError};
 use crate::net::socket::{give_back, lend_buffer};
-use crate::observe::statement_log::audit::{Audit, Entry, Event, Outcome, denies_access};
+use crate::observe::statement_log::audit::{Audit, AuditResult, Entry, Event, denies_access};
 use crate::state::{Database, State};
 
 /// Of a statement in a line.
@@ -77,11 +77,11 @@ impl AuditTrail {
         self.drafts_bytes += entry.bytes();
         self.drafts.push(entry);
         if self.drafts_bytes > DRAFTS_BYTES_MAX {
-            self.write(Outcome::Started, None);
+            self.write(AuditResult::Started, None);
         }
     }
 
-    fn write(&mut self, outcome: Outcome, error: Option<ErrorCode>) {
+    fn write(&mut self, outcome: AuditResult, error: Option<ErrorCode>) {
         self.drafts_bytes = 0;
         for entry in std::mem::take(&mut self.drafts) {
             self.audit.put(Entry {
@@ -107,7 +107,7 @@ impl AuditTrail {
 /// A router that stops drops its sessions in the middle of their commands.
 impl Drop for AuditTrail {
     fn drop(&mut self) {
-        self.write(Outcome::Unknown, None);
+        self.write(AuditResult::Unknown, None);
     }
 }
 
@@ -150,7 +150,7 @@ impl AuditTrail {
         Entry {
             began: SystemTime::now(),
             event,
-            outcome: Outcome::Unknown,
+            outcome: AuditResult::Unknown,
             error: None,
             user: state.user.clone(),
             client: state.process.peer,
@@ -183,8 +183,8 @@ impl AuditTrail {
         error: Option<ErrorCode>,
     ) {
         let outcome = match result {
-            Ok(()) => Outcome::Ok,
-            Err(_) => Outcome::Failed,
+            Ok(()) => AuditResult::Ok,
+            Err(_) => AuditResult::Failed,
         };
         self.write(outcome, error);
         self.logs_all = self.audit.logs_all_of(&state.user);
@@ -239,7 +239,7 @@ impl AuditTrail {
             self.draft(self.entry(state, Event::Statement, text));
             if command == Command::Other(CommandByte::BINLOG_DUMP_GTID) {
                 // A stream may last for months.
-                self.write(Outcome::Started, None);
+                self.write(AuditResult::Started, None);
             }
         }
     }
@@ -339,16 +339,23 @@ impl AuditTrail {
             own.unwrap_or_else(|| self.entry(state, Event::Refusal, self.kept_statement(state)))
         });
         let outcome = match (error, result) {
-            (None, Ok(())) => Outcome::Ok,
-            (Some(_), _) if !self.has_several => Outcome::Failed,
-            _ => Outcome::Unknown,
+            (None, Ok(())) => AuditResult::Ok,
+            (Some(_), _) if !self.has_several => AuditResult::Failed,
+            _ => AuditResult::Unknown,
         };
         let is_open = error == Some(crate::error::OUTCOME_UNKNOWN);
-        self.write(if is_open { Outcome::Unknown } else { outcome }, error);
+        self.write(
+            if is_open {
+                AuditResult::Unknown
+            } else {
+                outcome
+            },
+            error,
+        );
         if let Some(entry) = refusal {
             self.audit.put(Entry {
                 event: Event::Refusal,
-                outcome: Outcome::Failed,
+                outcome: AuditResult::Failed,
                 error,
                 ..entry
             });

@@ -271,7 +271,7 @@ impl Login<'_> {
             };
             return Err(self.client.refuse(error, sequence).await);
         };
-        let Some(seat) = self.shared.directory.take_seat(&user) else {
+        let Some(permit) = self.shared.directory.take_permit(&user) else {
             let error = RouterError::UserConnections {
                 user: user.name.to_string(),
                 limit: user.connections_max.unwrap_or_default(),
@@ -289,7 +289,7 @@ impl Login<'_> {
         self.state.common.account = Some(Account {
             user,
             snapshot,
-            seat: Rc::new(seat),
+            permit: Rc::new(permit),
         });
         Ok(sequence)
     }

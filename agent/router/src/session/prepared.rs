@@ -32,7 +32,7 @@ use crate::local::LocalReply;
 use crate::local::alter::OnlineAlter;
 use crate::local::engine::warn_of_engine;
 use crate::observe::metrics::QueryKind;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::state::{Database, PREPARE_TEXT_OFFSET, Prepared};
 
 /// Prepared statements of one session: as many as a server allows to all of them by default.
@@ -43,7 +43,7 @@ const TYPES_LENGTH_MAX: usize = 1 << 20;
 /// Where the session is while a statement runs that was prepared in another database.
 struct Elsewhere {
     database: Option<Database>,
-    place: Option<Rc<Place>>,
+    place: Option<Rc<ServerPlace>>,
 }
 
 impl Session {
@@ -336,7 +336,7 @@ fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     request.is_read_only = statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0;
     request.traits = statement.traits;
     request.untracked = statement.untracked;
-    request.sight = statement.sight;
+    request.visibility = statement.visibility;
     request.may_write = statement.may_write;
     request.schemas.clone_from(&statement.schemas);
     request.ends_transaction = statement.ends_transaction;
@@ -354,7 +354,7 @@ fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepare
         needs: analysis.needs,
         traits: analysis.traits,
         untracked: analysis.untracked,
-        sight: analysis.sight,
+        visibility: analysis.visibility,
         may_write: analysis.may_write,
         schemas: analysis.schemas,
         ends_transaction: analysis.ends_transaction,

@@ -9,7 +9,7 @@ use crate::catalog::StatementCatalog;
 use crate::execute::{Reply, ServerStatement, record_digest};
 use crate::local::LocalReply;
 use crate::net::socket::{give_back, lend_buffer};
-use crate::observe::digests::{Cost, DigestId, Outcome};
+use crate::observe::digests::{Cost, DigestId, DigestSample};
 
 /// How the client asked.
 #[derive(Debug, Clone, Copy)]
@@ -93,7 +93,7 @@ impl Session {
     /// Counts a statement that ran as several under the client's text.
     fn count_whole(&self, digest: DigestId, started: Instant) {
         let kept = self.context.diagnostics.as_deref();
-        let outcome = Outcome {
+        let outcome = DigestSample {
             elapsed: started.elapsed(),
             is_error: kept.is_some_and(|it| it.is_error),
             rows: kept.map_or(0, |it| it.sent_rows),

@@ -12,7 +12,7 @@ use super::variables::Variables;
 use super::{Database, Writes};
 use crate::pool::insert_id::LastInsertId;
 use crate::pool::settings::Settings;
-use crate::users::{Known, Seat};
+use crate::users::{Known, UserPermit};
 
 /// Who the client proved to be, as of one snapshot.
 #[derive(Debug, Clone)]
@@ -21,7 +21,7 @@ pub struct Account {
     /// As of this one; where it is not the newest any more, the user is looked up anew.
     pub snapshot: Arc<RoutingSnapshot>,
     /// Among the user's connections; given back with the last of these.
-    pub seat: Rc<Seat>,
+    pub permit: Rc<UserPermit>,
 }
 
 /// What holds for a session at every replica set. Each further participant of its transaction gets a copy.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use vt_sql::{LexOptions, TraceParent, Traits};
 use vt_wire::packet::{HEADER_LENGTH, join_payload};
 
-use super::{Database, Sight, State, TransactionEnd};
+use super::{Database, State, TransactionEnd, Visibility};
 use crate::observe::digests::DigestId;
 use crate::pool::prepared::Named;
 use crate::pool::settings::Untracked;
@@ -41,7 +41,7 @@ pub struct Prepared {
     pub needs: Needs,
     pub traits: Traits,
     pub untracked: Untracked,
-    pub sight: Sight,
+    pub visibility: Visibility,
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
     /// Under what its executions are counted.
@@ -69,7 +69,7 @@ impl Prepared {
             needs: Needs::default(),
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
-            sight: Sight::All,
+            visibility: Visibility::All,
             may_write: true,
             schemas: Vec::new(),
             ends_transaction: None,

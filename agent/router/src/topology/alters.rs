@@ -13,10 +13,10 @@ const TABLES_MAX: usize = 4_096;
 const GRACE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
-pub struct Alters(Mutex<Known>);
+pub struct Alters(Mutex<SwitchedTables>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct SwitchedTables {
     /// By keyspace and table. An empty table stands for all.
     switched: BTreeMap<(String, String), RoutingVersion>,
     held_since: BTreeMap<(String, String), Instant>,
@@ -29,7 +29,7 @@ fn switching(keyspace: &KeyspaceRoute) -> impl Iterator<Item = (String, String)>
 }
 
 impl Alters {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, SwitchedTables> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -12,7 +12,7 @@ use crate::backend::route::find_replica_set;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
 use crate::error::RouterError;
-use crate::state::{LockChange, Sight, State};
+use crate::state::{LockChange, State, Visibility};
 
 /// Whether a statement takes a lock, releases one or asks about one.
 #[must_use]
@@ -63,7 +63,7 @@ impl Transaction {
         }
         let own =
             Traits::READS_USER_VARIABLE | Traits::ASSIGNS_USER_VARIABLE | Traits::INTO_VARIABLE;
-        if request.traits.intersects(own) || request.sight == Sight::Nothing {
+        if request.traits.intersects(own) || request.visibility == Visibility::Nothing {
             let what = "a named lock together with user variables, after the session has used a replica set other than that of the \
                         first shard; send SELECT GET_LOCK('name', n) without variables";
             return Err(RouterError::construct(what));

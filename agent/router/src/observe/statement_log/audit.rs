@@ -38,7 +38,7 @@ pub enum Event {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AuditResult {
     Ok,
     Failed,
     /// The line is written before the command's end.
@@ -52,7 +52,7 @@ pub enum Outcome {
 pub struct Entry {
     pub began: SystemTime,
     pub event: Event,
-    pub outcome: Outcome,
+    pub outcome: AuditResult,
     pub error: Option<ErrorCode>,
     pub user: String,
     pub client: SocketAddr,
@@ -80,10 +80,10 @@ impl Entry {
             Event::Statement => "statement",
         };
         let outcome = match self.outcome {
-            Outcome::Ok => "ok",
-            Outcome::Failed => "failed",
-            Outcome::Started => "started",
-            Outcome::Unknown => "unknown",
+            AuditResult::Ok => "ok",
+            AuditResult::Failed => "failed",
+            AuditResult::Started => "started",
+            AuditResult::Unknown => "unknown",
         };
         let began = DateTime::<Utc>::from(self.began).to_rfc3339_opts(SecondsFormat::Micros, true);
         tracing::info!(
@@ -248,7 +248,7 @@ mod tests {
         Entry {
             began: SystemTime::UNIX_EPOCH,
             event,
-            outcome: Outcome::Ok,
+            outcome: AuditResult::Ok,
             error: None,
             user: "a\" event=\"ddl\"\nb".to_owned(),
             client: ([192, 0, 2, 7], 9).into(),

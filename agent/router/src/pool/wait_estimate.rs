@@ -13,14 +13,14 @@ const TURNS_MIN: u32 = 8;
 
 /// The pace of a queue, for as long as somebody waits in it.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Turns {
+pub struct WaitEstimate {
     count: u32,
     last: Option<Instant>,
     /// Between two turns.
     pause: Duration,
 }
 
-impl Turns {
+impl WaitEstimate {
     /// Somebody's turn has come.
     pub fn note(&mut self, now: Instant) {
         if let Some(last) = self.last.replace(now) {
@@ -48,21 +48,21 @@ mod tests {
     fn as_long_as_the_last_turns_took() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut turns = Turns::default();
+        let mut estimate = WaitEstimate::default();
         for number in 0..=u64::from(TURNS_MIN) {
-            assert_eq!(turns.expected(9, at(number * 10)), None, "turn {number}");
-            turns.note(at(number * 10));
+            assert_eq!(estimate.expected(9, at(number * 10)), None, "turn {number}");
+            estimate.note(at(number * 10));
         }
         for (before, now_ms, expected_ms) in [(0, 80, 10), (9, 85, 100), (9, 180, 1_000)] {
             let expected = Some(Duration::from_millis(expected_ms));
-            assert_eq!(turns.expected(before, at(now_ms)), expected);
+            assert_eq!(estimate.expected(before, at(now_ms)), expected);
         }
         // It gets slower, and the average follows.
         for number in 1..=100 {
-            turns.note(at(80 + number * 50));
+            estimate.note(at(80 + number * 50));
         }
-        let expected = turns.expected(0, at(80 + 5_000)).unwrap();
+        let expected = estimate.expected(0, at(80 + 5_000)).unwrap();
         assert!((45..=50).contains(&expected.as_millis()), "{expected:?}");
-        assert!(turns.expected(usize::MAX, at(9_000)).is_some());
+        assert!(estimate.expected(usize::MAX, at(9_000)).is_some());
     }
 }

@@ -19,7 +19,7 @@ use vt_proto::user::{User, server_password};
 use vt_wire::Capabilities;
 
 use super::connection::{Connection, Credentials};
-use super::turns::Turns;
+use super::wait_estimate::WaitEstimate;
 
 /// For what role a server was chosen. A connection to a primary belongs to one epoch only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,7 +115,7 @@ pub struct Limit {
     /// Waiters that were told and have not come yet.
     promised: Cell<usize>,
     /// How fast the queue moves; nothing while nobody waits.
-    turns: Cell<Turns>,
+    estimate: Cell<WaitEstimate>,
     gauge: Gauge,
 }
 
@@ -166,7 +166,7 @@ impl Limit {
             waiters: RefCell::default(),
             next_waiter: Cell::new(0),
             promised: Cell::new(0),
-            turns: Cell::default(),
+            estimate: Cell::default(),
             gauge,
         })
     }
@@ -207,7 +207,7 @@ impl Limit {
     #[must_use]
     pub fn queue(&self, now: Instant) -> (usize, Option<Duration>) {
         let waiting = self.waiters.borrow().len();
-        (waiting, self.turns.get().expected(waiting, now))
+        (waiting, self.estimate.get().expected(waiting, now))
     }
 
     /// Queues up, in front if it had its turn in vain. Bounded by the sessions of the thread.
@@ -231,12 +231,12 @@ impl Limit {
     /// Tells the one that has waited longest.
     pub fn wake_one(&self) {
         let Some((_, tell)) = self.waiters.borrow_mut().pop_front() else {
-            self.turns.set(Turns::default());
+            self.estimate.set(WaitEstimate::default());
             return;
         };
-        self.turns.update(|mut turns| {
-            turns.note(Instant::now());
-            turns
+        self.estimate.update(|mut estimate| {
+            estimate.note(Instant::now());
+            estimate
         });
         if tell.send(()).is_ok() {
             self.promised.update(|promised| promised + 1);
