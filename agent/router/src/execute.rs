@@ -274,10 +274,8 @@ impl Executor<'_> {
                 if error.code() == UNKNOWN_COLUMN
                     && analysis.traits.contains(Traits::NEXT_VALUES) =>
             {
-                let (target, sql) = (
-                    unsharded_target(self.worker, &analysis.schemas),
-                    sql.to_vec(),
-                );
+                let target = unsharded_target(self.worker, &analysis.schemas);
+                let sql = sql.to_vec();
                 return Ok(Reply::Forward(ServerStatement { target, sql }));
             }
             Err(Failure::Answer(error @ RouterError::OverShards(_))) => {

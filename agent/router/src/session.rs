@@ -122,17 +122,23 @@ impl Session {
     }
 
     /// Serves the client until one of both has enough.
-    pub async fn serve(mut self) -> End {
-        let end = match Box::pin(self.login().shake_hands()).await {
-            Ok(()) => self.serve_commands().await,
-            Err(end) => end,
-        };
-        if let End::Refused(error) = &end {
-            self.count_error(error);
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the future of an async fn would hold the session twice"
+    )]
+    pub fn serve(mut self) -> impl Future<Output = End> {
+        async move {
+            let end = match Box::pin(self.login().shake_hands()).await {
+                Ok(()) => self.serve_commands().await,
+                Err(end) => end,
+            };
+            if let End::Refused(error) = &end {
+                self.count_error(error);
+            }
+            self.release_connections();
+            Box::pin(self.client.close()).await;
+            end
         }
-        self.release_connections();
-        Box::pin(self.client.close()).await;
-        end
     }
 
     /// Refuses a client before the handshake.

@@ -104,26 +104,16 @@ impl Describer<'_, '_> {
         {
             return Ok(None);
         }
-        if let Some(known) = self.executor.worker.catalog.origins(
-            catalog,
-            sql,
-            &self.executor.state.common.lex,
-            None,
-        ) {
+        let (worker, options) = (self.executor.worker, self.executor.state.common.lex);
+        if let Some(known) = worker.catalog.origins(catalog, sql, &options, None) {
             return Ok(Some(known));
         }
         let Ok(Some(text)) = self.shape(catalog, analysis, sql).await else {
-            return self
-                .executor
-                .state
-                .broken_error()
-                .map_or(Ok(None), |it| Err(it.into()));
+            let broken = self.executor.state.broken_error();
+            return broken.map_or(Ok(None), |it| Err(it.into()));
         };
-        if text
-            .target
-            .as_ref()
-            .is_some_and(|it| !is_open(&self.executor.worker.topology.load(), it))
-        {
+        let is_closed = |it| !is_open(&worker.topology.load(), it);
+        if text.target.as_ref().is_some_and(is_closed) {
             return Ok(None);
         }
         let answer = match self.executor.prepare_only(&text).await {
@@ -138,12 +128,9 @@ impl Describer<'_, '_> {
         };
         let definitions = packets(&answer).filter(|(_, it)| it.starts_with(CATALOG));
         let origins: Origins = definitions.map(|(_, it)| it.to_vec()).collect();
-        self.executor.worker.catalog.origins(
-            catalog,
-            sql,
-            &self.executor.state.common.lex,
-            Some(&origins),
-        );
+        worker
+            .catalog
+            .origins(catalog, sql, &options, Some(&origins));
         Ok(Some(origins))
     }
 }

@@ -22,10 +22,8 @@ impl Executor<'_> {
         analysis: &Analysis,
         sql: &[u8],
     ) -> Result<(), Failure> {
-        let (own, calls) = (
-            self.state.database_name(),
-            called_functions(sql, &self.state.common.lex),
-        );
+        let own = self.state.database_name();
+        let calls = called_functions(sql, &self.state.common.lex);
         // A server looks a function up in the schema of its connection, which has to be a shard of the session's keyspace.
         let is_at_home = catalog.home().is_some_and(|it| it.keyspace == own)
             && analysis.schemas.iter().all(|it| it == own);

@@ -83,11 +83,8 @@ impl Context {
         state: &State,
         catalog: &mut StatementCatalog,
     ) {
-        let Some(limits) = self
-            .limits
-            .as_mut()
-            .filter(|it| it.directives.scatter_errors_as_warnings)
-        else {
+        let limits = self.limits.as_mut();
+        let Some(limits) = limits.filter(|it| it.directives.scatter_errors_as_warnings) else {
             return;
         };
         let snapshot = worker.topology.load();

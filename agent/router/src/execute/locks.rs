@@ -43,12 +43,9 @@ impl ConsistentSnapshot<'_, '_> {
                 .count()
         };
         let is_reading_dump = count("WRITE") == 0 && count("READ") == count("LOCAL");
-        let is_loading_dump = count("READ") == 0
-            && self.executor.state.has_setting(b"unique_checks", b"OFF")
-            && self
-                .executor
-                .state
-                .has_setting(b"foreign_key_checks", b"OFF");
+        let is_off = |name: &[u8]| self.executor.state.has_setting(name, b"OFF");
+        let is_loading_dump =
+            count("READ") == 0 && is_off(b"unique_checks") && is_off(b"foreign_key_checks");
         if let Some(refusal) =
             Refusal::of_kind(kind).filter(|_| !is_reading_dump && !is_loading_dump)
         {
@@ -126,20 +123,16 @@ impl ConsistentSnapshot<'_, '_> {
         let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
         let replica_set = targets[0].replica_set.to_string();
         let first = targets.first().cloned();
-        let mut done = self
-            .executor
-            .transaction
-            .restart_unused(self.executor.worker, self.executor.state, first)
+        let (worker, transaction) = (self.executor.worker, &mut *self.executor.transaction);
+        let mut done = transaction
+            .restart_unused(worker, self.executor.state, first)
             .await;
         if done.is_ok() {
             done = self.join_all(targets, true).await;
         }
         if done.is_err() {
-            self.executor.transaction.abort(
-                self.executor.worker,
-                self.executor.state,
-                Broken::Replaced { replica_set },
-            );
+            let (state, broken) = (&mut *self.executor.state, Broken::Replaced { replica_set });
+            self.executor.transaction.abort(worker, state, broken);
         }
         done
     }

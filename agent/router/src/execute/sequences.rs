@@ -84,10 +84,8 @@ impl<'e, 'a> Sequences<'e, 'a> {
         counter: &Counter,
         history: History,
     ) -> Result<(), Failure> {
-        let (revision, checked) = (
-            self.worker.topology.load().version.revision,
-            counter.checked.get(),
-        );
+        let revision = self.worker.topology.load().version.revision;
+        let checked = counter.checked.get();
         let was_restored =
             history.restores != checked.map_or(0, |it| it.1.restores) && history.restores > 0;
         match sequence.kind {

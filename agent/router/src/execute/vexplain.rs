@@ -1,7 +1,5 @@
-//! VEXPLAIN PLAN plans a query.
-//!
-//! VEXPLAIN QUERIES: runs a query, and lists each statement that was sent to a server for it, with its shards, rows and
-//! time.
+//! VEXPLAIN PLAN only plans a query. VEXPLAIN QUERIES runs it, and lists each statement that was sent to a server for it,
+//! with its shards, rows and time.
 
 use std::time::{Duration, Instant};
 

@@ -149,10 +149,8 @@ impl OnlineAlter<'_, '_> {
     async fn check_replicas_agree(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for divergence in divergences(self.executor.state, sql) {
             if self.would_diverge(&divergence, sql).await? {
-                let (code, message) = (
-                    NOT_SUPPORTED_YET,
-                    format!("vitrail: {}", divergence.refusal()),
-                );
+                let code = NOT_SUPPORTED_YET;
+                let message = format!("vitrail: {}", divergence.refusal());
                 return Err(RouterError::of_server(code, sql_state(code), message).into());
             }
         }
@@ -232,10 +230,8 @@ impl OnlineAlter<'_, '_> {
 
     /// Whether the name means a temporary table in this session. It is in the client's character set.
     async fn is_temporary(&mut self, keyspace: &str, table: &[u8]) -> Result<bool, Failure> {
-        let (snapshot, pins) = (
-            self.executor.worker.topology.load(),
-            &self.executor.state.pins,
-        );
+        let snapshot = self.executor.worker.topology.load();
+        let pins = &self.executor.state.pins;
         if snapshot.keyspace(keyspace).is_some_and(is_sharded) || !pins.state {
             return Ok(pins.temporary_table(keyspace, table).is_some());
         }

@@ -100,11 +100,8 @@ impl KeyspaceEditor<'_> {
     /// The replica set of keyspaces that are made by SQL, if this user may make and drop them.
     fn home(&self, name: &str, refusal: Unsupported) -> Result<ReplicaSetName, RouterError> {
         let home = self.shared.keyspaces_by_sql.clone();
-        let home = home.ok_or(RouterError::Unsupported(refusal))?;
-        let user = self
-            .state
-            .known_user()
-            .ok_or(RouterError::Unsupported(refusal))?;
+        let both = home.zip(self.state.known_user());
+        let (home, user) = both.ok_or(RouterError::Unsupported(refusal))?;
         let held = user.rights_everywhere();
         match held.ddl || held.admin {
             true => Ok(home),

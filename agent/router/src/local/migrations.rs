@@ -167,10 +167,8 @@ impl<'a> Migrations<'a> {
     }
 
     async fn workflows(&self, name: String) -> Result<Vec<WorkflowView>, RouterError> {
-        Ok(self
-            .ask_about_workflows(What::List(ListWorkflowsRequest { name }))
-            .await?
-            .workflows)
+        let list = What::List(ListWorkflowsRequest { name });
+        Ok(self.ask_about_workflows(list).await?.workflows)
     }
 
     async fn change_workflow(

@@ -93,10 +93,8 @@ impl NamedStatements<'_, '_> {
             None => return Ok(NamedAction::Forward),
         };
         let inner = analyse(&text, &self.executor.state.common.lex)?;
-        let catalog = self
-            .executor
-            .catalog_for(&inner)
-            .or_else(|| self.executor.catalog_for(analysis));
+        let catalog = self.executor.catalog_for(&inner);
+        let catalog = catalog.or_else(|| self.executor.catalog_for(analysis));
         let is_watched = inner.first.kind == Kind::Ddl
             && watches_alter(self.executor.worker, self.executor.state, &text);
         if catalog.is_none() && !is_watched {
@@ -149,10 +147,8 @@ impl NamedStatements<'_, '_> {
                     .map(|it| it.span),
             )
         };
-        let (places, variables) = (
-            spans(&sql, TokenKind::Placeholder),
-            spans(using, TokenKind::UserVariable),
-        );
+        let places = spans(&sql, TokenKind::Placeholder);
+        let variables = spans(using, TokenKind::UserVariable);
         if places.len() != variables.len() {
             return Err(server_error(
                 1210,

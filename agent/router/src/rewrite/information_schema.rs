@@ -218,10 +218,8 @@ impl Rewriter<'_> {
             Value::Text(bytes) | Value::Bytes(bytes) => Some(bytes),
             _ => None,
         };
-        let (sql, values) = (
-            statement.raw_text(),
-            Vec::from_iter(values.into_iter().map(string)),
-        );
+        let sql = statement.raw_text();
+        let values = Vec::from_iter(values.into_iter().map(string));
         let is_plain = is_plain_read(statement.is_read_only, statement.traits);
         self.find_detour((database, &statement.schemas[..]), sql, &values, is_plain)
     }

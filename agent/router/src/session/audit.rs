@@ -13,7 +13,7 @@ use vt_wire::error_code::ErrorCode;
 use super::End;
 use crate::analysis::prepare::{Source, source};
 use crate::analysis::statements_with_text;
-use crate::error::{CommitError, RouterError};
+use crate::error::{CommitError, OUTCOME_UNKNOWN, RouterError};
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::statement_log::audit::{Audit, AuditResult, Entry, Event, denies_access};
 use crate::state::{Database, State};
@@ -248,7 +248,6 @@ impl AuditTrail {
         let options = &state.common.lex;
         for (statement, own) in statements_with_text(sql, options) {
             self.has_several |= statement.rest.is_some();
-
             let prepared = match source(&statement, sql, options) {
                 Some(Source::Text(text)) => Some(text),
                 Some(Source::Variable(_)) if self.has_several => {
@@ -339,19 +338,12 @@ impl AuditTrail {
             own.unwrap_or_else(|| self.entry(state, Event::Refusal, self.kept_statement(state)))
         });
         let outcome = match (error, result) {
+            (Some(OUTCOME_UNKNOWN), _) => AuditResult::Unknown,
             (None, Ok(())) => AuditResult::Ok,
             (Some(_), _) if !self.has_several => AuditResult::Failed,
             _ => AuditResult::Unknown,
         };
-        let is_open = error == Some(crate::error::OUTCOME_UNKNOWN);
-        self.write(
-            if is_open {
-                AuditResult::Unknown
-            } else {
-                outcome
-            },
-            error,
-        );
+        self.write(outcome, error);
         if let Some(entry) = refusal {
             self.audit.put(Entry {
                 event: Event::Refusal,

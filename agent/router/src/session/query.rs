@@ -69,16 +69,11 @@ impl Session {
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
             return self.reply(LocalReply::Done, sequence).await;
         }
-        if is_alone && is_named_statement(&analysis.first.kind) {
-            let executor = &mut self.executor();
-            match Box::pin(NamedStatements { executor }.handle(incoming.text(), &analysis)).await? {
-                NamedAction::Forward => {}
-                NamedAction::Done => return self.reply(LocalReply::Done, sequence).await,
-                NamedAction::Run(text) => {
-                    incoming.replace_text(&text);
-                    return Box::pin(self.query(incoming)).await;
-                }
-            }
+        if is_alone
+            && is_named_statement(&analysis.first.kind)
+            && Box::pin(self.named_statement(incoming, &analysis)).await?
+        {
+            return Ok(());
         }
         let sql = incoming.text();
         if let Some(local) = LocalStatement::of(&analysis, sql) {
@@ -122,6 +117,25 @@ impl Session {
             self.executor().end_implicit(true).await;
         }
         Ok(reply?)
+    }
+
+    /// False: the statement is for a server.
+    async fn named_statement(
+        &mut self,
+        incoming: &mut Incoming,
+        analysis: &Analysis,
+    ) -> Result<bool, Unanswered> {
+        let (executor, sequence) = (&mut self.executor(), incoming.reply_sequence);
+        let mut named = NamedStatements { executor };
+        match named.handle(incoming.text(), analysis).await? {
+            NamedAction::Forward => return Ok(false),
+            NamedAction::Done => self.reply(LocalReply::Done, sequence).await?,
+            NamedAction::Run(text) => {
+                incoming.replace_text(&text);
+                Box::pin(self.query(incoming)).await?;
+            }
+        }
+        Ok(true)
     }
 
     /// Answers a statement that is refused as it is written.
@@ -283,11 +297,8 @@ impl Session {
             incoming.replace_text(&keep_reports(incoming.text(), &self.state.common.lex)?);
         }
         let target = self.switches.target_before_switch(&analysis).or(target);
-        let (sql, uploads) = (incoming.text(), analysis.uploads);
-        let (xa, length) = (
-            XaStatement::of(&analysis.first, sql, &self.state.common.lex),
-            sql.len(),
-        );
+        let (length, uploads) = (incoming.text().len(), analysis.uploads);
+        let xa = XaStatement::of(&analysis.first, incoming.text(), &self.state.common.lex);
         let mut request = Request::new(std::mem::take(&mut incoming.wire), Answer::Results);
         request.describe(analysis);
         request.ends_transaction = self.state.end_here(request.ends_transaction);

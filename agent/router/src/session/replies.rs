@@ -133,11 +133,7 @@ impl Session {
             Some((limit_ms, setting)) if is_interrupted => {
                 Some(RouterError::StatementTooLong { limit_ms, setting })
             }
-            _ => self
-                .context
-                .names
-                .as_ref()
-                .and_then(|it| renamed(it, error)),
+            _ => renamed(self.context.names.as_deref(), error),
         };
         let error = restated.as_ref().unwrap_or(error);
 
@@ -170,8 +166,8 @@ fn hangs_up_at(state: &State, error: &RouterError) -> bool {
 }
 
 /// A server's error with the keyspace's name in place of a shard's.
-fn renamed(names: &Names, error: &RouterError) -> Option<RouterError> {
-    let mut error = error.clone();
+fn renamed(names: Option<&Names>, error: &RouterError) -> Option<RouterError> {
+    let (names, mut error) = (names?, error.clone());
     let RouterError::OfServer { message, .. } = &mut error else {
         return None;
     };

@@ -68,12 +68,8 @@ impl Session {
             period.is_some(),
         )?;
         let mut name_case = NameCase::default();
-        if matches!(meant, Meant::Keyspace(_))
-            && self
-                .state
-                .known_user()
-                .is_some_and(|it| it.has_table_grants())
-        {
+        let user = self.state.known_user();
+        if matches!(meant, Meant::Keyspace(_)) && user.is_some_and(|it| it.has_table_grants()) {
             let mut executor = self.executor();
             let answer = executor.result_of(&executor.here(NAME_CASE_QUERY)).await;
             name_case = name_case_of(&answer.map_err(error_of)?.rows);

@@ -337,10 +337,8 @@ impl<'a> DdlRun<'_, 'a> {
             &source.query,
         ]
         .join(&b' ');
-        let changes = self
-            .executor
-            .run_write(Plan::of(Route::Steps(vec![inner_step(sql)])))
-            .await?;
+        let plan = Plan::of(Route::Steps(vec![inner_step(sql)]));
+        let changes = self.executor.run_write(plan).await?;
         if ddl.commits && self.executor.state.is_in_transaction() {
             self.executor.commit_silently().await?;
         }

@@ -44,10 +44,8 @@ impl DdlPlanner<'_> {
                 "a temporary table with the name of a table in the vschema; choose another name",
             );
         }
-        let first = self
-            .worker
-            .catalog
-            .target(home.shards.first().ok_or(RouterError::NoKeyspace)?)?;
+        let first = home.shards.first().ok_or(RouterError::NoKeyspace)?;
+        let first = self.worker.catalog.target(first)?;
         let own = self.state.lease_target().filter(|_| self.state.is_bound());
         if is_created && own.is_some_and(|it| it.replica_set != first.replica_set) {
             return refuse(

@@ -74,10 +74,8 @@ impl SwitchFollower<'_> {
             }
             _ => return false,
         };
-        let (text, options) = (
-            decode(&sql, &self.state.charset()),
-            self.state.common.lex.for_utf8(),
-        );
+        let text = decode(&sql, &self.state.charset());
+        let options = self.state.common.lex.for_utf8();
         let mut names = Lexer::new(text.as_bytes(), &options).filter(|it| it.kind.is_name());
         names.any(|it| {
             let name = unquote(it.span.of(text.as_bytes()));
