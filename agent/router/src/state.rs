@@ -3,10 +3,10 @@
 //! It holds the connection that the session is bound to, but does no I/O on it.
 
 mod changes;
-mod common;
 mod database;
 mod locks;
 mod prepared;
+mod session_wide;
 mod timer;
 pub mod variables;
 mod written;
@@ -33,10 +33,10 @@ use super::pool::place::Target;
 use super::pool::settings::Settings;
 use super::users::Known;
 
-pub use common::{Account, CommonState};
 pub use database::{Database, Role, SYSTEM_SCHEMAS, parse_database};
 pub use locks::{LockChange, Locks};
 pub use prepared::{PREPARE_TEXT_OFFSET, Prepared};
+pub use session_wide::{Account, CommonState};
 pub use timer::Timer;
 pub use written::{Writes, Written};
 
