@@ -25,6 +25,7 @@ pub mod settle;
 pub mod single;
 pub mod sink;
 pub mod streams;
+pub mod user_variable;
 pub mod xa;
 
 use std::cell::RefCell;
@@ -45,6 +46,7 @@ use vt_wire::packet::HEADER_LENGTH;
 use vt_wire::scanner::Answer;
 
 use self::hold::Hold;
+use super::analysis::Analysis;
 use super::analysis::cache::StatementCache;
 use super::catalog::{CatalogCache, Names, Origins};
 use super::error::RouterError;
@@ -56,7 +58,7 @@ use super::pool::Pool;
 pub use super::pool::place::Target;
 use super::pool::settings::Untracked;
 use super::state::variables::Defaults;
-use super::state::{LockChange, Sight, State, TransactionEnd};
+use super::state::{LockChange, State, TransactionEnd, Visibility};
 use super::topology::Topology;
 use crate::spans::Span;
 
@@ -162,7 +164,7 @@ pub struct Request {
     pub may_write: bool,
     pub traits: Traits,
     pub untracked: Untracked,
-    pub sight: Sight,
+    pub visibility: Visibility,
     /// Keyspaces named in the text; empty: the session's own.
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
@@ -202,7 +204,7 @@ impl Request {
             may_write: false,
             traits: Traits::NONE,
             untracked: Untracked::Nothing,
-            sight: Sight::All,
+            visibility: Visibility::All,
             schemas: Vec::new(),
             ends_transaction: None,
             only_ends: false,
@@ -220,6 +222,19 @@ impl Request {
         }
     }
 
+    /// Takes over what is known of its text.
+    pub fn describe(&mut self, analysis: Analysis) {
+        self.is_read_only = analysis.is_read_only;
+        self.may_write = analysis.may_write;
+        self.traits = analysis.traits;
+        self.untracked = analysis.untracked;
+        self.visibility = analysis.visibility;
+        self.schemas = analysis.schemas;
+        self.ends_transaction = analysis.ends_transaction;
+        self.savepoint = Savepoint::of(&analysis.first.kind);
+        self.only_ends = analysis.ends_transaction.is_some();
+    }
+
     /// Whether it may change rows in the open transaction.
     #[must_use]
     pub fn writes(&self) -> bool {
@@ -230,8 +245,10 @@ impl Request {
     #[must_use]
     pub fn committing_kind(&self, state: &State) -> Option<Kind> {
         let commits = self.traits.contains(Traits::IMPLICIT_COMMIT);
-        let sql = self.short_sql(state.capabilities).filter(|_| commits)?;
-        let statement = classify(sql, &state.lex);
+        let sql = self
+            .short_sql(state.common.capabilities)
+            .filter(|_| commits)?;
+        let statement = classify(sql, &state.common.lex);
         statement.rest.is_none().then_some(statement.kind)
     }
 

@@ -5,10 +5,10 @@ use vt_wire::Capabilities;
 use vt_wire::error_code::ErrorCode;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 use vt_wire::response::ErrPacket;
-use vt_wire::scanner::Answer;
+use vt_wire::scanner::{Answer, Summary};
 
 use super::sink::Sink;
-use super::{Failure, Request, Savepoint, Target, Worker, single};
+use super::{Failure, Request, Target, Worker, settle, single};
 use crate::analysis::analyse;
 use crate::backend::renamed::packets;
 use crate::error::RouterError;
@@ -19,7 +19,7 @@ const COM_QUERY: u8 = 3;
 /// A COM_QUERY of which nothing is known.
 pub fn plain_request(sql: &[u8], state: &State) -> Request {
     let mut payload = vec![COM_QUERY];
-    if state.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+    if state.has_capability(Capabilities::QUERY_ATTRIBUTES) {
         // No attributes, in one set.
         payload.extend([0, 1]);
     }
@@ -31,17 +31,8 @@ pub fn plain_request(sql: &[u8], state: &State) -> Request {
 
 /// A COM_QUERY as the session's client would send it.
 pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
-    let analysis = analyse(sql, &state.lex)?;
     let mut request = plain_request(sql, state);
-    request.is_read_only = analysis.is_read_only;
-    request.may_write = analysis.may_write;
-    request.traits = analysis.traits;
-    request.untracked = analysis.untracked;
-    request.sight = analysis.sight;
-    request.schemas = analysis.schemas;
-    request.ends_transaction = analysis.ends_transaction;
-    request.savepoint = Savepoint::of(&analysis.first.kind);
-    request.only_ends = analysis.ends_transaction.is_some();
+    request.describe(analyse(sql, &state.common.lex)?);
     Ok(request)
 }
 
@@ -85,9 +76,27 @@ pub async fn run(
 ) -> Result<Vec<u8>, Failure> {
     let mut answer = Vec::new();
     let summary = single::run(worker, state, &mut Sink::Kept(&mut answer), request).await?;
+    Ok(without_error((summary, answer))?.1)
+}
+
+/// The same with a state that was made for this one request. Its connection is released.
+pub async fn run_once(
+    worker: &Worker,
+    state: &mut State,
+    request: &mut Request,
+) -> Result<(Summary, Vec<u8>), Failure> {
+    let mut answer = Vec::new();
+    let mut sink = Sink::Kept(&mut answer);
+    let result = Box::pin(single::run(worker, state, &mut sink, request)).await;
+    settle::release(worker, state);
+    without_error((result?, answer))
+}
+
+/// Turns a server's error into a failure.
+pub fn without_error((summary, answer): (Summary, Vec<u8>)) -> Result<(Summary, Vec<u8>), Failure> {
     match summary.error {
-        None => Ok(answer),
         Some(code) => Err(server_error(&answer, code).into()),
+        None => Ok((summary, answer)),
     }
 }
 
@@ -97,10 +106,6 @@ pub fn server_error(answer: &[u8], code: ErrorCode) -> RouterError {
     let (_, payload) = packets(answer).last().unwrap_or_default();
     match ErrPacket::parse(payload) {
         Ok(error) => error.into(),
-        Err(_) => RouterError::OfServer {
-            code,
-            sql_state: *b"HY000",
-            message: format!("error {code}"),
-        },
+        Err(_) => RouterError::of_server(code, b"HY000", format!("error {code}")),
     }
 }

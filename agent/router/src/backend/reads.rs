@@ -17,8 +17,8 @@ use vt_wire::scanner::Answer;
 use super::{PreparedUse, Request, Worker};
 use crate::observe::metrics::ReadOutcome;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
-use crate::state::{Lease, Role, Sight, State, Written};
+use crate::pool::place::ServerPlace;
+use crate::state::{Lease, Role, State, Visibility, Written};
 
 /// How long a session's own writes are awaited on a replica, unless configured: replicas of a healthy cluster need a few
 /// milliseconds, and an application that waits longer gains nothing over asking the primary.
@@ -83,16 +83,21 @@ fn may_leave_primary(state: &State, request: &Request) -> bool {
 
 /// What a replica has to have applied before the statement is run there; `None`: it sees nothing of it, or nothing was written.
 #[must_use]
-pub fn awaited(state: &State, request: &Request, place: &Place) -> Option<Written> {
+pub fn awaited(state: &State, request: &Request, place: &ServerPlace) -> Option<Written> {
     if place.kind != Some(TabletKind::Replica) {
         return None;
     }
-    let sees = match request.sight {
-        Sight::Nothing => request.ends_transaction.is_some() && state.chains(),
-        Sight::WithTemporaryTables => state.is_bound(),
-        Sight::All => true,
+    let sees = match request.visibility {
+        Visibility::Nothing => request.ends_transaction.is_some() && state.chains(),
+        Visibility::WithTemporaryTables => state.is_bound(),
+        Visibility::All => true,
     };
-    let written = state.written.borrow().get(&place.replica_set).cloned();
+    let written = state
+        .common
+        .written
+        .borrow()
+        .get(&place.replica_set)
+        .cloned();
     written.filter(|_| sees && !state.is_in_transaction())
 }
 
@@ -115,7 +120,7 @@ pub async fn has_own_writes(
         return Ok(true);
     };
     let endpoint = lease.place.endpoint();
-    let wait = state.variables.read_wait(&worker.reads);
+    let wait = state.common.variables.read_wait(&worker.reads);
     // To ask would make the server forget what the statement wants to know of the one before, which has waited already.
     let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
         && state.is_counted_by(&lease.connection);

@@ -26,7 +26,7 @@ use crate::error::RouterError;
 use crate::observe::processlist::Process;
 use crate::pool::connection::Connection;
 use crate::pool::kill::Running;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::state::{Role, State};
 
 /// How long a server that was replaced may still finish an answer that has begun.
@@ -74,7 +74,7 @@ pub enum Relayed {
 /// Passes one answer on.
 pub struct Relay<'a, 's> {
     pub worker: &'a Worker,
-    pub place: &'a Place,
+    pub place: &'a ServerPlace,
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
@@ -276,7 +276,7 @@ impl Relay<'_, '_> {
                     if ok.status.contains(ServerStatus::SESSION_STATE_CHANGED) =>
                 {
                     if self.state.record(ok.session_state, &self.place.replica_set) {
-                        self.connection.settings = std::rc::Rc::clone(&self.state.settings);
+                        self.connection.settings = std::rc::Rc::clone(&self.state.common.settings);
                     }
                     changed = told(&ok, ends_rows, self.state);
                 }
@@ -379,7 +379,7 @@ impl Relay<'_, '_> {
 
     /// A server that asks without having been asked for it gets nothing.
     fn check_upload(&self) -> Result<(), Malformed> {
-        let is_able = self.state.capabilities.contains(Capabilities::LOCAL_FILES);
+        let is_able = self.state.has_capability(Capabilities::LOCAL_FILES);
         match self.uploads && is_able {
             true => Ok(()),
             false => Err(Malformed("unexpected request for a LOCAL INFILE file")),
@@ -492,7 +492,7 @@ pub async fn ended(process: &Process) {
 }
 
 /// Returns when the server at `place` has been replaced and its time after that is over. One that has its place again meanwhile was not.
-async fn replaced(worker: &Worker, place: &Place, grace: Duration) {
+async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     let grace = match place.is_primary() {
         true => grace,
         false => grace.max(REPLICA_GRACE),
@@ -511,7 +511,7 @@ async fn replaced(worker: &Worker, place: &Place, grace: Duration) {
 async fn becomes(
     replaced: bool,
     worker: &Worker,
-    place: &Place,
+    place: &ServerPlace,
     changes: &mut watch::Receiver<u64>,
 ) {
     while place.is_replaced(&worker.topology.load()) != replaced {
@@ -522,14 +522,14 @@ async fn becomes(
 }
 
 /// Returns when it makes no sense any more to wait until the server at `place` begins to take or to answer something.
-pub async fn given_up(worker: &Worker, place: &Place) {
+pub async fn given_up(worker: &Worker, place: &ServerPlace) {
     replaced(worker, place, REPLACED_BEGIN_GRACE).await;
 }
 
 /// The OK as the client shall have it, where that is not as it came: without tracker data for one that does not understand them,
 /// without what one did not ask for.
 fn told(ok: &OkPacket<'_>, ends_rows: bool, state: &State) -> Option<Vec<u8>> {
-    let client = state.capabilities;
+    let client = state.common.capabilities;
     let kept = match client.contains(Capabilities::SESSION_TRACK) {
         true => session_track::wanted(ok.session_state, |change| state.wants(change))?,
         false => Vec::new(),

@@ -12,9 +12,12 @@ use super::{Failure, PreparedUse, Request, Worker};
 use crate::error::RouterError;
 use crate::pool::align;
 use crate::pool::connection::Connection;
-use crate::pool::place::Place;
+use crate::pool::place::ServerPlace;
 use crate::pool::settings::Untracked;
-use crate::state::{Broken, Lease, Sight, State, TransactionEnd, Xa};
+use crate::state::{Broken, Lease, State, TransactionEnd, Visibility, Xa};
+
+/// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
+pub const READ_ONLY_TRANSACTION: u16 = 1792;
 
 /// The connection is gone and the statement did not run. Fails if the session lost more than that.
 pub fn survive_loss(
@@ -74,7 +77,7 @@ pub fn after_loss(
             .traits
             .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT);
     // SET leaves nothing on a server but in its session, unless it ends a transaction.
-    let only_sets = request.sight == Sight::Nothing
+    let only_sets = request.visibility == Visibility::Nothing
         && request.ends_transaction.is_none()
         && !state.is_in_transaction()
         && !state.may_have_ended;
@@ -123,7 +126,8 @@ pub fn settle(
             .with(ServerStatus::NO_BACKSLASH_ESCAPES)
             .with(ServerStatus::IN_TRANSACTION_READONLY);
         state.status = ServerStatus(summary.status.0 & kept.0);
-        state.lex.no_backslash_escapes = state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
+        state.common.lex.no_backslash_escapes =
+            state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
         state.may_have_ended = false;
         // No text is sent while the client has to hear of a transaction that is gone, but one that begins with ROLLBACK.
         if request.answer == Answer::Results {
@@ -137,21 +141,21 @@ pub fn settle(
     if summary.last_insert_id != 0 && !request.keeps_insert_id
         || request.traits.intersects(Traits::SETS_LAST_INSERT_ID)
     {
-        connection.insert_id = state.insert_id.change(summary.last_insert_id);
+        connection.insert_id = state.common.insert_id.change(summary.last_insert_id);
     }
     note_writes(state, request, summary);
     let had_state = state.pins.state;
     pin(state, request, summary);
     // After UNLOCK TABLES on another replica set, the session must be able to return to its own keyspace.
     if place.schema.is_none()
-        && state.database.is_some()
+        && state.common.database.is_some()
         && summary.error.is_none()
         && request.committing_kind(state) == Some(Kind::LockTables)
     {
         state.pins.state = had_state;
     }
     if state.chooses_reports && state.note_autocommit() {
-        connection.settings = Rc::clone(&state.settings);
+        connection.settings = Rc::clone(&state.common.settings);
     }
     // Whether the session lost more than a connection, its next statement finds out.
     keep_if_whole(worker, state, connection, place);
@@ -166,7 +170,6 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
         Some(_) => !state.is_in_transaction() && state.is_autocommit(),
     };
     // A read-only transaction could not record the decision of an atomic commit.
-    const READ_ONLY_TRANSACTION: u16 = 1792;
     let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
 }
@@ -231,14 +234,19 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
     }
     let is_counted = request.lock.as_ref().is_some_and(|change| {
         // Under this limit a server calls no function, in DO either.
-        let limit = state.settings.get(&b"sql_select_limit"[..]);
+        let limit = state.setting(b"sql_select_limit");
         let has_run = !is_error && limit.is_none_or(|it| it != b"0");
         state.pins.locks.note(change, has_run)
     });
     state.pins.state |= request.traits.contains(Traits::ADVISORY_LOCK) && !is_counted;
 }
 
-pub fn keep_if_whole(worker: &Worker, state: &mut State, connection: Connection, place: Rc<Place>) {
+pub fn keep_if_whole(
+    worker: &Worker,
+    state: &mut State,
+    connection: Connection,
+    place: Rc<ServerPlace>,
+) {
     if !connection.is_at_boundary() {
         return;
     }
@@ -263,7 +271,7 @@ pub fn release(worker: &Worker, state: &mut State) {
         return;
     }
     let pool = Rc::clone(&worker.pool);
-    let collation = state.collation;
+    let collation = state.common.collation;
     tokio::task::spawn_local(async move {
         if align::reset(&mut connection, collation).await.is_ok() {
             pool.put_back(&place.bucket, connection);
@@ -305,9 +313,9 @@ mod tests {
                 asked,
                 Asked::Read | Asked::Write | Asked::WriteThenRollback | Asked::Set
             ),
-            sight: match asked {
-                Asked::Set => Sight::Nothing,
-                _ => Sight::All,
+            visibility: match asked {
+                Asked::Set => Visibility::Nothing,
+                _ => Visibility::All,
             },
             traits: match asked {
                 Asked::Set => Traits::MAY_COMMIT,

@@ -2,7 +2,6 @@
 //! take their locks on the replica set of its first shard. A session whose own connection must stay on another replica
 //! set gets a second connection for them.
 
-use vt_planner::sharding::Refusal;
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
 use vt_wire::scanner::Summary;
@@ -13,7 +12,7 @@ use crate::backend::route::find_replica_set;
 use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Worker, internal, settle, single};
 use crate::error::RouterError;
-use crate::state::{LockChange, Sight, State};
+use crate::state::{LockChange, State, Visibility};
 
 /// Whether a statement takes a lock, releases one or asks about one.
 #[must_use]
@@ -43,9 +42,9 @@ impl Transaction {
         if !has_trait && state.pins.locks.is_empty() && self.lock_holder.is_none() {
             return Ok(false);
         }
-        let sql = request.short_sql(state.capabilities);
+        let sql = request.short_sql(state.common.capabilities);
         request.lock = sql
-            .and_then(|it| LockChange::of(it, &state.lex))
+            .and_then(|it| LockChange::of(it, &state.common.lex))
             .map(Box::new);
         // In a sharded keyspace, a statement with tables has the target of its plan.
         let is_sharded = has_trait && worker.catalog_for(state, &[], false).is_some();
@@ -64,10 +63,10 @@ impl Transaction {
         }
         let own =
             Traits::READS_USER_VARIABLE | Traits::ASSIGNS_USER_VARIABLE | Traits::INTO_VARIABLE;
-        if request.traits.intersects(own) || request.sight == Sight::Nothing {
+        if request.traits.intersects(own) || request.visibility == Visibility::Nothing {
             let what = "a named lock together with user variables, after the session has used a replica set other than that of the \
                         first shard; send SELECT GET_LOCK('name', n) without variables";
-            return Err(RouterError::OverShards(Refusal::Construct(what.to_owned())));
+            return Err(RouterError::construct(what));
         }
         Ok(true)
     }
@@ -118,15 +117,13 @@ impl Transaction {
 fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
     let snapshot = worker.topology.load();
     // Locks that it has there already are released there.
-    let may_hold = !state.pins.locks.is_empty() || state.pins.state && state.database.is_none();
+    let may_hold =
+        !state.pins.locks.is_empty() || state.pins.state && state.common.database.is_none();
     let lease = state
         .lease
         .as_ref()
         .filter(|_| state.is_bound() && !may_hold);
-    match (
-        lease,
-        find_replica_set(&snapshot, state.database.as_ref(), &[]),
-    ) {
+    match (lease, find_replica_set(&snapshot, state.database(), &[])) {
         (Some(lease), Ok((set, _))) => set.name != lease.place.replica_set,
         _ => false,
     }

@@ -1,0 +1,204 @@
+//! Decides whether a session may send a statement: by its user's rights and limits, and by the workflows under way.
+//! The rules for rights are in `rights`.
+
+mod workflows;
+
+use std::time::Instant;
+
+use vt_proto::atomic_commit::SCHEMA;
+use vt_sql::{Kind, Statement, Traits, classify, ddl::decode, statements};
+
+use self::workflows::check_unparked;
+use crate::analysis::{Analysis, is_query};
+use crate::backend::Worker;
+use crate::backend::route::find_replica_set;
+use crate::error::{CommitError, RouterError};
+use crate::rights::{self, tables, xa::has_reserved_format};
+use crate::state::{Database, Role, State};
+use crate::users::{Known, Needs};
+
+#[derive(Clone, Copy)]
+pub struct Admission<'a> {
+    worker: &'a Worker,
+    state: &'a State,
+}
+
+impl<'a> Admission<'a> {
+    #[must_use]
+    pub fn new(worker: &'a Worker, state: &'a State) -> Self {
+        Self { worker, state }
+    }
+
+    /// All checks of a COM_QUERY.
+    pub fn check_query(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
+        self.check_rights(analysis.needs, &analysis.schemas, sql)?;
+        if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {
+            self.check_workflows(&analysis.schemas, sql)?;
+        }
+        if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
+            // Dumps send these, perhaps to a router that has never heard of the move.
+            check_unparked(sql, &self.state.common.lex)?;
+        }
+        self.check_shard(&analysis.first.kind)?;
+        match analysis.traits.intersects(Traits::OF_XA) {
+            true => self.check_xa(analysis, sql),
+            false => Ok(()),
+        }
+    }
+
+    fn check_xa(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
+        let lex = &self.state.common.lex;
+        if has_reserved_format(sql, lex) {
+            return Err(CommitError::ReservedFormat.into());
+        }
+        // A text with an upload is sent as a whole, so the owner could not be checked.
+        let ends = |it: Statement| it.kind == Kind::Xa && it.traits.contains(Traits::XA_OVER);
+        if analysis.uploads && !self.state.is_administrator() && statements(sql, lex).any(ends) {
+            return Err(CommitError::XaBesideUpload.into());
+        }
+        match matches!(self.state.role(), Role::Replica | Role::Rdonly) {
+            true => Err(RouterError::XaOnReplica),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the user may run a text that needs this and names these keyspaces.
+    pub fn check_rights(
+        &self,
+        needs: Needs,
+        named: &[String],
+        text: &[u8],
+    ) -> Result<(), RouterError> {
+        let Some(user) = self.state.known_user() else {
+            return Err(RouterError::UserDropped(self.state.user.clone()));
+        };
+        // Accounts have privileges there for atomic commits, which are for the router's statements alone.
+        let is_internal = |it: &String| {
+            it.eq_ignore_ascii_case(SCHEMA) && self.worker.topology.load().keyspace(it).is_none()
+        };
+        if named.iter().any(is_internal) {
+            return Err(CommitError::InternalSchema.into());
+        }
+        if self.worker.topology.has_holds() || self.worker.topology.has_rules() {
+            self.check_moving_tables(named, text)?;
+        }
+        let checked = rights::check(user, needs, self.state.database(), named, text);
+        let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
+        checked.map_err(|error| {
+            match error {
+                // A server refuses a query by its table (1142), also where the account has no right at all.
+                RouterError::DatabaseDenied { user, database }
+                    if is_query(&classify(text, &self.state.common.lex).kind) =>
+                {
+                    RouterError::RightMissing {
+                        user,
+                        lacking: needs.rights.to_string(),
+                        place: database,
+                    }
+                }
+                error => error,
+            }
+        })?;
+        match self.leaves_schema(needs, named) {
+            true => rights::check_information(user, text),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether rights on single tables allow a text that the user's rights in whole keyspaces do not.
+    fn check_tables(
+        &self,
+        user: &Known,
+        needs: Needs,
+        (named, text): (&[String], &[u8]),
+        refusal: RouterError,
+    ) -> Result<(), RouterError> {
+        let database = self.state.database();
+        let mut keyspaces = named
+            .iter()
+            .map(String::as_str)
+            .chain(database.map(Database::name));
+        if !keyspaces.any(|it| user.table_grants(it).next().is_some()) {
+            return Err(refusal);
+        }
+        let are_distinct = |keyspace: &str, one: &str, other: &str| {
+            let snapshot = self.worker.topology.load();
+            let catalog = self
+                .worker
+                .catalog
+                .for_statement(&snapshot, Some(keyspace), &[]);
+            let listed = catalog
+                .vschema(keyspace)
+                .into_iter()
+                .flat_map(|it| it.tables());
+            let is_one = |name: &[u8]| name == one.as_bytes() || name == other.as_bytes();
+            listed.filter(|it| is_one(it.0)).count() == 2
+        };
+        // Only the names matter here, and they are granted in UTF-8.
+        let sql = decode(text, &self.state.charset());
+        let text = tables::Text {
+            sql: sql.as_bytes(),
+            options: &self.state.common.lex.for_utf8(),
+            modes: self.state.modes(),
+            database,
+            named,
+            are_distinct: &are_distinct,
+        };
+        tables::check(user, needs, &text, refusal)
+    }
+
+    /// Whether a text that names these keyspaces takes the session's connection out of its schema. It goes to the information schema
+    /// then, for it cannot be without one again, and names without a keyspace are looked up there.
+    fn leaves_schema(&self, needs: Needs, named: &[String]) -> bool {
+        let own = self.state.database_name();
+        let lease = self.state.lease.as_ref();
+        // A session without a database may hold a connection that is in a keyspace's schema.
+        let reads_without_database = own.is_empty() && needs != Needs::NONE;
+        if (!reads_without_database && named.iter().all(|name| name == own))
+            || lease.is_none_or(|lease| lease.connection.schema.is_none())
+        {
+            return false;
+        }
+        let snapshot = self.worker.topology.load();
+        let found = find_replica_set(&snapshot, self.state.database(), named);
+        matches!(found, Ok((_, None)))
+    }
+
+    /// A row that is put into one shard by name may lie where its keyspace never looks for it.
+    pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
+        let is_there = matches!(&self.state.common.database, Some(Database::Shard { range, .. }) if !range.is_full());
+        let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
+        match is_there && inserts && self.state.common.variables.targeted_writes != Some(1) {
+            true => Err(RouterError::construct(
+                "INSERT into one shard by its name, where the keyspace might not find the row; \
+                 select the keyspace without the shard, or SET vitrail_targeted_writes = 1",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the user may send one more statement now.
+    pub fn check_pace(&self) -> Result<(), RouterError> {
+        let Some(account) = &self.state.common.account else {
+            return Ok(());
+        };
+        match account.user.statements_per_second_max {
+            Some(limit) if !account.permit.pace.admit(limit, Instant::now()) => {
+                Err(RouterError::UserStatements {
+                    user: self.state.user.clone(),
+                    limit,
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the user may make it its database.
+    pub fn check_entry(&self, database: &Database) -> Result<(), RouterError> {
+        let name = database.name();
+        match self.state.known_user() {
+            Some(user) if !rights::may_enter(user, name) => Err(rights::denied(user, name)),
+            _ => Ok(()),
+        }
+    }
+}

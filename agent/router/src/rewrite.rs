@@ -1,0 +1,181 @@
+//! Rewrites a client's SQL for the servers, sharded or not: applies routing rules, and fills in values that only the
+//! router knows.
+
+mod information_schema;
+mod literal;
+mod moving_tables;
+pub mod parameters;
+
+use vt_planner::catalogue::{Fact, with_facts};
+use vt_sql::{Kind, Traits, ddl::defined_table};
+
+pub use self::information_schema::{Detour, INFORMATION_SCHEMA};
+use crate::admission::Admission;
+use crate::analysis::is_query;
+use crate::analysis::prepare::{self, Source};
+use crate::analysis::{Analysis, analyse};
+use crate::backend::Worker;
+use crate::backend::diagnostics::Diagnostics;
+use crate::error::RouterError;
+use crate::state::{Database, Role, SYSTEM_SCHEMAS, State, Visibility};
+use crate::users::Needs;
+
+pub struct Rewriter<'a> {
+    pub worker: &'a Worker,
+    pub state: &'a State,
+    /// Of the last statement, if no single server knows them.
+    pub diagnostics: Option<&'a Diagnostics>,
+}
+
+impl Rewriter<'_> {
+    /// A new text may name other tables, on which the user needs its rights too.
+    fn analyse_rewritten(&self, text: &[u8]) -> Result<Analysis, RouterError> {
+        let analysis = analyse(text, &self.state.common.lex)?;
+        Admission::new(self.worker, self.state).check_rights(
+            analysis.needs,
+            &analysis.schemas,
+            text,
+        )?;
+        Ok(analysis)
+    }
+
+    /// False for nearly every statement.
+    pub fn may_restate(&self, traits: Traits) -> bool {
+        traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
+            || self.may_redirect()
+            || self.state.pins.has_table_locks
+    }
+
+    fn may_redirect(&self) -> bool {
+        self.worker.topology.has_rules() || self.state.common.database.is_none()
+    }
+
+    /// The new text, if there is one; `analysis` is then that of the new text.
+    pub fn restate(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        if let Some(text) = self.follow_moving_tables(sql, analysis)? {
+            return Ok(Some(text));
+        }
+        let counts = analysis.first.rest.is_none();
+        let filled = self.fill_facts(sql, analysis, counts)?;
+        let routed = self.redirect(filled.as_deref().unwrap_or(sql), analysis)?;
+        Ok(routed.or(filled))
+    }
+
+    /// `counts`: also what it asks about the statement before it.
+    pub fn fill_facts(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+        counts: bool,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        let state = &self.state;
+        let diagnostics = self
+            .diagnostics
+            .filter(|_| counts && analysis.traits.intersects(Traits::ASKS_BACK));
+        if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
+            return Ok(None);
+        }
+        // A server's own tables list its own connections and accounts.
+        let is_system = |name: &str| {
+            SYSTEM_SCHEMAS
+                .iter()
+                .any(|it| name.eq_ignore_ascii_case(it))
+        };
+        let reads_server = analysis.schemas.iter().any(|it| is_system(it))
+            || (is_system(state.database_name()) && analysis.needs != Needs::NONE);
+        let user = |host: &str| {
+            let name = format!("{}@{host}", state.user);
+            Some(vt_sql::value::string("utf8mb4", name.as_bytes()))
+        };
+        let text = with_facts(sql, &state.common.lex, state.modes(), |fact| match fact {
+            Fact::ConnectionId | Fact::User | Fact::CurrentUser if reads_server => None,
+            Fact::ConnectionId => Some(format!("CAST({} AS UNSIGNED)", self.state.process.id)),
+            Fact::User => user(&state.process.peer.ip().to_string()),
+            Fact::CurrentUser => user("%"),
+            fact => Some(format!("CAST({} AS SIGNED)", diagnostics?.count(fact)?)),
+        });
+        if let Some(text) = &text {
+            *analysis = analyse(text, &state.common.lex)?;
+        }
+        Ok(text)
+    }
+
+    /// A name in the text that a rule may redirect.
+    pub fn suspect(&self, sql: &[u8], named: &[String]) -> Option<String> {
+        if !self.may_redirect() || matches!(self.state.database(), Some(Database::Shard { .. })) {
+            return None;
+        }
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let (options, own) = (&self.state.common.lex, self.state.database_name());
+        ready.suspect(sql, options, own, named)
+    }
+
+    /// The keyspace of a definition that names none, in a session without a database.
+    pub fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
+        let first = &analysis.first;
+        if first.kind != Kind::Ddl || first.rest.is_some() || !analysis.schemas.is_empty() {
+            return None;
+        }
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let table = defined_table(sql, &self.state.common.lex);
+        ready.rules.home(table.as_deref()).map(str::to_owned)
+    }
+
+    /// For texts that a server prepares itself, which no rule can reach.
+    pub fn check_unrouted(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
+        match self.suspect(sql, named) {
+            Some(name) if self.worker.topology.has_rules() => Err(RouterError::Unroutable(name)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies the routing rules. The user needs its rights at their targets, too.
+    pub fn redirect(
+        &self,
+        sql: &[u8],
+        analysis: &mut Analysis,
+    ) -> Result<Option<Vec<u8>>, RouterError> {
+        if let Some(Source::Text(text)) =
+            prepare::source(&analysis.first, sql, &self.state.common.lex)
+        {
+            self.check_unrouted(&text, &analysis.schemas)?;
+        }
+        if self.suspect(sql, &analysis.schemas).is_none() {
+            return Ok(None);
+        }
+        let (state, kind) = (&self.state, &analysis.first.kind);
+        let own = state.database().map(Database::name);
+        let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
+        if !follows || analysis.first.rest.is_some() {
+            // Definitions mean the table as it is named. What touches rows must not reach the old one.
+            let start = analysis.first.span.of(sql).get(..8);
+            let touches_rows = analysis.first.rest.is_some()
+                || start.is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
+                || matches!(kind, Kind::LoadData { .. } | Kind::Handler | Kind::Do)
+                || matches!(kind, Kind::Set(_) if analysis.visibility != Visibility::Nothing);
+            if touches_rows {
+                self.check_unrouted(sql, &analysis.schemas)?;
+            }
+            return Ok(None);
+        }
+        let role = match state.role() {
+            // It has to read what it wrote.
+            Role::Split => Role::Primary,
+            role => role,
+        };
+        let ready = self.worker.catalog.rules.of(self.worker.topology.load());
+        let text = ready
+            .rules
+            .apply(sql, &state.common.lex, state.modes(), own, role.name());
+        let text = text.map_err(RouterError::OverShards)?;
+        if let Some(text) = &text {
+            *analysis = self.analyse_rewritten(text)?;
+            analysis.is_planned = is_query(&analysis.first.kind);
+        }
+        Ok(text)
+    }
+}

@@ -1,0 +1,226 @@
+//! Queries of `information_schema` about a keyspace other than the session's. They run as if that keyspace were
+//! selected, because a server of another replica set would return no rows. A query that no single server can answer is
+//! refused.
+
+use vt_planner::catalogue::{Question, Subject};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute};
+use vt_sql::Traits;
+use vt_wire::values::Value;
+
+use super::{Rewriter, parameters};
+use crate::analysis::Analysis;
+use crate::backend::Target;
+use crate::backend::route::find_replica_set;
+use crate::catalog::is_sharded;
+use crate::error::RouterError;
+use crate::state::Database;
+use crate::users::Needs;
+
+pub const INFORMATION_SCHEMA: &str = "information_schema";
+/// Keyspaces that a refusal names.
+const NAMED_MAX: usize = 3;
+
+/// How a query gets to the keyspace that it asks about.
+pub struct Detour {
+    pub database: Database,
+    pub target: Target,
+    pub sql: Vec<u8>,
+}
+
+/// A keyspace that a query asks about, and the shard that answers for it.
+#[derive(Clone, Copy)]
+struct AskedKeyspace<'a> {
+    keyspace: &'a KeyspaceRoute,
+    shard: &'a ShardRoute,
+    /// It asks for the shard's own schema, as readers of the binary log do.
+    is_shard: bool,
+}
+
+impl AskedKeyspace<'_> {
+    /// Whether its server knows it under another name.
+    fn is_renamed(&self) -> bool {
+        !self.is_shard && is_sharded(self.keyspace)
+    }
+}
+
+fn reads_information_schema(database: Option<&Database>, named: &[String]) -> bool {
+    is_inside(database)
+        || named
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(INFORMATION_SCHEMA))
+}
+
+fn is_inside(database: Option<&Database>) -> bool {
+    matches!(database, Some(Database::System(name)) if name == INFORMATION_SCHEMA)
+}
+
+/// The keyspaces that a query asks about, of those that the user may read.
+fn asked<'a>(
+    snapshot: &'a RoutingSnapshot,
+    database: Option<&Database>,
+    includes: impl Fn(&str) -> bool,
+    may_read: impl Fn(&str) -> bool,
+) -> Vec<AskedKeyspace<'a>> {
+    // A session in a sharded keyspace sees no shards. One that has chosen shards sees them, and not their keyspace.
+    let (hides_shards, chosen) = match database {
+        Some(Database::Keyspace { name, .. }) => {
+            (snapshot.keyspace(name).is_some_and(is_sharded), None)
+        }
+        Some(Database::Shard { keyspace, .. }) => (false, Some(keyspace.as_str())),
+        _ => (false, None),
+    };
+    let mut all = Vec::new();
+    for keyspace in snapshot.keyspaces.iter().map(|it| &**it) {
+        let name = keyspace.name.as_str();
+        let is_shard = !includes(name);
+        let shards = keyspace.shards.iter().enumerate();
+        let meant = shards.filter(|(index, shard)| match is_shard {
+            true => !hides_shards && includes(&shard.schema),
+            false => *index == 0 && chosen != Some(name),
+        });
+        all.extend(
+            meant
+                .filter(|_| may_read(name))
+                .map(|(_, shard)| AskedKeyspace {
+                    keyspace,
+                    shard,
+                    is_shard,
+                }),
+        );
+    }
+    all
+}
+
+/// The keyspace in which a query has to run. `None`: the server to which it goes anyway has the whole answer.
+fn choose<'a>(
+    snapshot: &'a RoutingSnapshot,
+    (database, named): (Option<&Database>, &[String]),
+    subject: &Subject,
+    may_read: impl Fn(&str) -> bool,
+) -> Result<Option<AskedKeyspace<'a>>, RouterError> {
+    let own = database.map(Database::name);
+    let is_named = |name: &str| own == Some(name) || named.iter().any(|it| it == name);
+    let has_one_set = snapshot.replica_sets.len() < 2;
+    // Whether a table that no condition limits stands for the usual server's keyspaces only.
+    let is_placed = has_one_set
+        || (subject.may_be_partial && subject.is_limited())
+        || snapshot
+            .keyspaces
+            .iter()
+            .any(|it| is_named(it.name.as_str()));
+    if is_placed && !subject.is_limited() {
+        return Ok(None);
+    }
+    let Ok((usual, _)) = find_replica_set(snapshot, database, named) else {
+        return Ok(None);
+    };
+    let includes = |name: &str| (subject.is_open && !is_placed) || subject.includes(name);
+    let all = asked(snapshot, database, includes, may_read);
+    let is_there = |it: &AskedKeyspace<'_>| {
+        is_placed
+            && it.shard.replica_set == usual.name
+            && (!it.is_renamed() || is_named(it.keyspace.name.as_str()))
+    };
+    if all.iter().all(is_there) {
+        return Ok(None);
+    }
+    let renamed: Vec<_> = all.iter().filter(|it| it.is_renamed()).collect();
+    let is_together = all
+        .windows(2)
+        .all(|it| it[0].shard.replica_set == it[1].shard.replica_set);
+    // One branch of a UNION needs the usual server, and another one does not.
+    let is_torn =
+        subject.is_open && is_placed && all.iter().any(|it| it.shard.replica_set != usual.name);
+    if !subject.is_portable || !is_together || is_torn || renamed.len() > 1 {
+        if subject.may_be_partial && !subject.is_limited() {
+            return Ok(None);
+        }
+        let names = all
+            .iter()
+            .take(NAMED_MAX)
+            .map(|it| it.keyspace.name.as_str());
+        return Err(RouterError::CatalogueApart(
+            Vec::from_iter(names).join(", "),
+        ));
+    }
+    Ok(renamed.first().map(|it| **it).or(all.first().copied()))
+}
+
+/// Whether a statement needs nothing of its session's connection, and leaves nothing there.
+fn is_plain_read(is_read_only: bool, traits: Traits) -> bool {
+    is_read_only && !traits.intersects(Traits::READS_USER_VARIABLE | Traits::DEPENDS_ON_PREVIOUS)
+}
+
+impl Rewriter<'_> {
+    /// `None` for nearly every statement: it goes the usual way.
+    pub fn detour_of(
+        &self,
+        analysis: &Analysis,
+        sql: &[u8],
+    ) -> Option<Result<Detour, RouterError>> {
+        let database = self.state.database();
+        if !reads_information_schema(database, &analysis.schemas) || analysis.first.rest.is_some() {
+            return None;
+        }
+        let is_plain = is_plain_read(analysis.is_read_only, analysis.traits);
+        self.find_detour((database, &analysis.schemas[..]), sql, &[], is_plain)
+    }
+
+    fn find_detour(
+        &self,
+        (database, named): (Option<&Database>, &[String]),
+        sql: &[u8],
+        parameters: &[Option<Vec<u8>>],
+        is_plain: bool,
+    ) -> Option<Result<Detour, RouterError>> {
+        let mut subject = Subject::of(&Question {
+            sql,
+            options: &self.state.common.lex,
+            modes: self.state.modes(),
+            is_inside: is_inside(database),
+            parameters,
+        })?;
+        subject.is_portable &= is_plain;
+        let (user, snapshot) = (self.state.known_user()?, self.worker.topology.load());
+        let may_read = |name: &str| user.rights_within(name).allow(Needs::READ.rights);
+        let chosen = choose(&snapshot, (database, named), &subject, may_read).transpose()?;
+        let role = self.state.role();
+        Some(chosen.map(|it| Detour {
+            database: match (it.is_shard, it.keyspace.name.to_string()) {
+                (true, keyspace) => Database::Shard {
+                    keyspace,
+                    range: it.shard.range.clone(),
+                    role,
+                },
+                (false, name) => Database::Keyspace { name, role },
+            },
+            target: Target::of(it.shard),
+            sql: subject.sql,
+        }))
+    }
+
+    /// The values of a COM_STMT_EXECUTE may say which keyspace it asks about.
+    pub fn detour_of_execution(
+        &self,
+        payload: &[u8],
+        id: u32,
+    ) -> Option<Result<Detour, RouterError>> {
+        let statement = self.state.statements.get(&id)?;
+        let database = statement.database.as_ref().or(self.state.database());
+        if !reads_information_schema(database, &statement.schemas) {
+            return None;
+        }
+        if !statement.long_data.is_empty() {
+            return None;
+        }
+        let (values, _) = parameters::values(self.state, payload, id).ok()?;
+        let string = |value: Value| match value {
+            Value::Text(bytes) | Value::Bytes(bytes) => Some(bytes),
+            _ => None,
+        };
+        let sql = statement.raw_text();
+        let values = Vec::from_iter(values.into_iter().map(string));
+        let is_plain = is_plain_read(statement.is_read_only, statement.traits);
+        self.find_detour((database, &statement.schemas[..]), sql, &values, is_plain)
+    }
+}

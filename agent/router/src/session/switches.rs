@@ -1,0 +1,332 @@
+//! What workflows mean for a session: its statements wait while their keyspace switches between layouts, and its
+//! transaction and prepared statements follow the switch.
+
+mod altered;
+mod moves;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until, timeout};
+use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
+use vt_sql::Traits;
+use vt_wire::command::Command;
+use vt_wire::error_code::TOO_BIG_SELECT;
+use vt_wire::packet::put_packet;
+
+use self::altered::Altered;
+use self::moves::LeftBehind;
+use crate::analysis::{Analysis, analyse};
+use crate::backend::layout::{NO_SUCH_TABLE, has_switched, mentions, replan_for};
+use crate::backend::{Failure, Target, Worker};
+use crate::catalog::is_sharded;
+use crate::error::{RouterError, WorkflowError};
+use crate::execute::COM_STMT_PREPARE;
+use crate::state::{Database, Prepared, Role, State, Written};
+use crate::transaction::Transaction;
+use crate::users::Needs;
+
+/// For each new attempt of a statement. If its table really does not exist, the error is late by that.
+const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
+/// After so many changes of routing, a held statement stays with its last plan.
+const REPLANS_MAX: u8 = 3;
+/// With the pause before each, about as long as a statement waits for a primary.
+const REPLANS_IN_MOVE_MAX: u8 = 50;
+
+/// What a session knows of the switches that concern it.
+#[derive(Default)]
+pub(super) struct Switches {
+    /// How often the running command was planned again.
+    pub replans: u8,
+    /// The open transaction had used shards that are being moved before this command.
+    used_moving_shards: bool,
+    /// The keyspaces that have switched between layouts during the open transaction.
+    switched: Vec<String>,
+    altered: Vec<Altered>,
+    /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
+    left_behind: Vec<LeftBehind>,
+    /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
+    pub before_switch: Option<Box<Target>>,
+}
+
+impl Switches {
+    /// Whether a [`SwitchFollower`] has anything to do. Every command asks.
+    pub(super) fn has_news(&self, worker: &Worker, state: &State) -> bool {
+        let (topology, account) = (&worker.topology, state.common.account.as_ref());
+        topology.has_holds()
+            || self.replans > 0
+            || !self.switched.is_empty()
+            || !self.altered.is_empty()
+            || account.is_some_and(|it| !topology.is_current(&it.snapshot))
+            || !self.left_behind.is_empty()
+    }
+
+    pub(super) fn has_replans_left(&self, worker: &Worker) -> bool {
+        self.replans < REPLANS_MAX || self.awaits_reopening(worker)
+    }
+
+    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
+    fn awaits_reopening(&self, worker: &Worker) -> bool {
+        let snapshot = worker.topology.load();
+        self.replans < REPLANS_IN_MOVE_MAX
+            && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
+            // There a missing table causes attempts too, and its error must not be that late.
+            && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
+    }
+
+    /// Where a statement has to run that uses no table, and asks about one from before a switch.
+    pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
+        let asks_back =
+            analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
+        self.before_switch.as_deref().filter(|_| asks_back).cloned()
+    }
+}
+
+/// Turns "no such table" into a new attempt if a switch has moved the table.
+pub(super) fn explained_by_switch(worker: &Worker, state: &State, failure: Failure) -> Failure {
+    let Failure::Answer(error) = &failure else {
+        return failure;
+    };
+    // The planner finds no columns for a table that has been moved, and may refuse the statement for that.
+    let code = match error {
+        RouterError::OverShards(_) if error.code() != TOO_BIG_SELECT => NO_SUCH_TABLE,
+        _ => error.code(),
+    };
+    replan_for(worker, state, code, error.to_string().as_bytes()).map_or(failure, Failure::Answer)
+}
+
+fn is_in(database: Option<&Database>, keyspace: &KeyspaceRoute) -> bool {
+    match database {
+        Some(Database::Keyspace { name, .. } | Database::Shard { keyspace: name, .. }) => {
+            name == keyspace.name.as_str()
+        }
+        _ => false,
+    }
+}
+
+fn is_for(statement: &Prepared, keyspace: &KeyspaceRoute) -> bool {
+    is_in(statement.database.as_ref(), keyspace)
+        || statement
+            .schemas
+            .iter()
+            .any(|it| it == keyspace.name.as_str())
+}
+
+/// Adapts a session to new routing before one of its commands.
+pub(super) struct SwitchFollower<'a> {
+    pub worker: &'a Worker,
+    pub state: &'a mut State,
+    pub transaction: &'a mut Transaction,
+    pub known: &'a mut Switches,
+    pub command: &'a Command<'a>,
+}
+
+impl SwitchFollower<'_> {
+    /// Waits for a switch that concerns the command. An error refuses the command.
+    pub(super) async fn wait(&mut self) -> Result<(), RouterError> {
+        if !self.state.is_in_transaction() {
+            self.known.switched.clear();
+            self.known.altered.clear();
+            self.state.common.uses_moving_shards.set(false);
+        }
+        self.end_if_in_the_way();
+        self.check_transaction(&self.worker.topology.load())?;
+        self.wait_for_switch().await
+    }
+
+    /// The routing that the session's account is of.
+    pub(super) fn routing(&self) -> Option<Arc<RoutingSnapshot>> {
+        self.state
+            .common
+            .account
+            .as_ref()
+            .map(|it| it.snapshot.clone())
+    }
+
+    /// Takes over what has changed since `before`, even if [`Self::wait`] has refused the command.
+    pub(super) async fn follow(
+        &mut self,
+        before: Option<Arc<RoutingSnapshot>>,
+        waited: Result<(), RouterError>,
+    ) -> Result<(), RouterError> {
+        if let Some((before, now)) = before.zip(self.routing()) {
+            for keyspace in now.keyspaces.iter().filter(|it| has_switched(&before, it)) {
+                self.follow_switch(keyspace, &now);
+            }
+            for keyspace in &now.keyspaces {
+                self.follow_copy(&before, keyspace);
+            }
+            self.follow_moves(&before, &now);
+            self.note_altered(&before, &now);
+            if waited.is_ok() {
+                self.check_altered(&now).await;
+                self.check_transaction(&now)?;
+            }
+        }
+        waited.map(|()| self.leave_old_set())
+    }
+
+    /// Whether the command may use tables of the keyspace.
+    pub(super) fn concerns(&self, keyspace: &KeyspaceRoute) -> bool {
+        match self.command {
+            Command::Query(sql) | Command::StmtPrepare(sql) | Command::FieldList(sql) => {
+                let is_named = is_in(self.state.database(), keyspace) || mentions(sql, keyspace);
+                let only_ends =
+                    |it: Analysis| it.ends_transaction.is_some() && it.first.rest.is_none();
+                is_named && !analyse(sql, &self.state.common.lex).is_ok_and(only_ends)
+            }
+            Command::StmtExecute { statement_id, .. } => {
+                let statement = self.state.statements.get(statement_id);
+                statement.is_some_and(|it| is_for(it, keyspace) && it.ends_transaction.is_none())
+            }
+            _ => false,
+        }
+    }
+
+    /// Narrower than [`Self::concerns`], for decisions that end a transaction.
+    pub(super) fn uses(&self, keyspace: &KeyspaceRoute) -> bool {
+        let is_elsewhere = !is_in(self.state.database(), keyspace)
+            && matches!(self.command, Command::Query(sql) if !self.has_word(sql, keyspace.name.as_str()));
+        !is_elsewhere && self.concerns(keyspace)
+    }
+
+    /// Not as a part of a longer name, nor in a string, unless that is prepared.
+    fn has_word(&self, sql: &[u8], name: &str) -> bool {
+        let mut names =
+            vt_sql::Lexer::new(sql, &self.state.common.lex).filter(|it| it.kind.is_name());
+        names.any(|it| {
+            let word = it.span.name_of(sql);
+            word.eq_ignore_ascii_case(b"PREPARE")
+                || word.split(|it| b"$:@/[".contains(it)).next() == Some(name.as_bytes())
+        })
+    }
+
+    /// Whether a statement has found its tables gone, and no routing has come since to explain it.
+    fn may_lack_news(&self) -> bool {
+        let is_current = |it: &_| self.worker.topology.is_current(it);
+        let snapshot = self.routing().filter(is_current);
+        self.known.replans > 0
+            && snapshot.is_some_and(|it| {
+                it.keyspaces.iter().any(|it| {
+                    it.has_two_layouts() || it.moving().is_some() && !it.is_handing_over()
+                })
+            })
+    }
+
+    /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already. One on
+    /// a replica waits: it blocks no switch, and could otherwise read the new tables before the router knows of them.
+    async fn wait_for_switch(&mut self) -> Result<(), RouterError> {
+        if self.state.is_in_transaction()
+            && self.known.replans == 0
+            && !self.is_at_replica()
+            && !self.races_switch()
+        {
+            return Ok(());
+        }
+        let (mut changes, mut place, since) =
+            (self.worker.topology.subscribe(), None, Instant::now());
+        if self.may_lack_news() {
+            let _ = timeout(NEWS_TIME_MAX, changes.changed()).await;
+        }
+        let outcome = loop {
+            let snapshot = self.worker.topology.load();
+            let Some(held) = snapshot.keyspaces.iter().find(|it| {
+                (it.is_held()
+                    || self.known.replans > 0 && (it.is_in_doubt() || it.is_handing_over()))
+                    && self.concerns(it)
+            }) else {
+                break Ok(());
+            };
+            let place = match &mut place {
+                Some(place) => place,
+                none => match self.worker.hold.enter(held.name.as_str(), 0) {
+                    Ok(place) => none.insert(place),
+                    Err(error) => break Err(error),
+                },
+            };
+            self.state
+                .process
+                .set_state("Waiting for a workflow to switch");
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = self.state.process.interrupted() => break Err(RouterError::Interrupted),
+                () = sleep_until(place.deadline()) => break Err(WorkflowError::SwitchTooLong {
+                    keyspace: held.name.to_string(),
+                    waited_ms: place.time_limit().as_millis() as u64,
+                }.into()),
+            }
+        };
+        if place.is_some() {
+            self.state.process.set_state("");
+            self.worker
+                .metrics
+                .held_seconds
+                .inc_by(since.elapsed().as_secs_f64());
+        }
+        outcome
+    }
+
+    fn is_at_replica(&self) -> bool {
+        matches!(self.state.role(), Role::Replica | Role::Rdonly)
+    }
+
+    /// Lets the session's reads on replicas wait for a switch.
+    fn follow_copy(&mut self, before: &RoutingSnapshot, keyspace: &KeyspaceRoute) {
+        let Some(switch) = &keyspace.last_switch else {
+            return;
+        };
+        if before.keyspace(keyspace.name.as_str()).is_none_or(|it| {
+            it.last_switch
+                .as_ref()
+                .is_some_and(|it| it.time_ms >= switch.time_ms)
+        }) {
+            return;
+        }
+        // A replica that has the session's writes may not have them in the copy yet. The GTID is of one replica set only.
+        let mut sets = keyspace.shards.iter().map(|it| &it.replica_set);
+        if let Some(set) = sets.next().filter(|first| sets.all(|it| it == *first))
+            && before
+                .keyspace(keyspace.name.as_str())
+                .is_some_and(|it| it.handovers == keyspace.handovers)
+            && let Some(position) = Written::parse(switch.gtid.as_bytes())
+            && let Some(written) = self.state.common.written.borrow_mut().get_mut(set)
+        {
+            *written = written.with(&position);
+        }
+    }
+
+    /// Whether a statement runs over shards was decided when it was prepared.
+    fn follow_switch(&mut self, keyspace: &KeyspaceRoute, snapshot: &RoutingSnapshot) {
+        if self.state.is_in_transaction() {
+            self.known.switched.push(keyspace.name.to_string());
+        }
+        self.known.before_switch = self.state.lease_target().map(Box::new);
+        self.state.forget_places();
+        let statements = self.state.statements.values_mut();
+        for statement in statements.filter(|it| is_for(it, keyspace)) {
+            let mut others = snapshot.keyspaces.iter().filter(|it| is_for(statement, it));
+            if others.any(|it| is_sharded(it)) {
+                if statement.over_shards.is_none() && statement.ends_transaction.is_none() {
+                    statement.over_shards = Some(Rc::from(statement.text()));
+                }
+            } else if let Some(text) = statement.over_shards.take() {
+                let mut wire = Vec::new();
+                put_packet(&mut wire, 0, &[&[COM_STMT_PREPARE], &text[..]].concat());
+                (statement.prepare_wire, statement.content) = (Rc::from(wire), None);
+            }
+        }
+    }
+
+    /// A transaction from before a switch must not read the new tables: its snapshot may lack the last copied rows.
+    fn check_transaction(&mut self, now: &RoutingSnapshot) -> Result<(), RouterError> {
+        let mut switched = self.known.switched.iter().filter_map(|it| now.keyspace(it));
+        let Some(keyspace) = switched.find(|it| self.uses(it) || self.may_reach(it)) else {
+            return Ok(());
+        };
+        self.known.switched.clear();
+        self.transaction
+            .roll_back_with_error(self.worker, self.state);
+        Err(WorkflowError::SwitchedInTransaction(keyspace.name.to_string()).into())
+    }
+}
