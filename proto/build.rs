@@ -15,6 +15,7 @@ const FILES: &[&str] = &[
     "agent.proto",
     "routing.proto",
     "inspection.proto",
+    "requests.proto",
     "router.proto",
     "admin.proto",
     "oncall.proto",
@@ -53,6 +54,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".vitrail.v1.Report.workflows")
         .boxed(".vitrail.v1.Desired.follow")
         .boxed(".vitrail.v1.SessionAnswer.inspection")
+        .boxed(".vitrail.v1.AgentMessage.answer")
+        .boxed(".vitrail.v1.CoordinatorMessage.request")
         .compile_fds(descriptors)?;
     Ok(())
 }

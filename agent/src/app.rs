@@ -38,13 +38,20 @@ use vt_tls::{
     role::Role,
 };
 
-use self::{health::Health, inspection::Problems, line::Line};
+use self::{
+    connections::{Connections, Supervised},
+    health::Health,
+};
 use crate::{
     config::{self, Config},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
     mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures, passwords},
+    requests::{
+        Dispatcher,
+        inspection::{Inspector, Problems, host_names},
+    },
     row_check::RowChecker,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
@@ -56,12 +63,10 @@ use crate::{
     },
 };
 
+mod connections;
 pub mod files;
 mod health;
-mod inspection;
-mod line;
-mod names;
-mod security;
+mod pending_passwords;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -83,11 +88,11 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
     vt_process::register(&mut registry);
-    security::register(&config, &mut registry);
+    pending_passwords::register(&config, &mut registry);
     passwords::follow(&config).await;
     // The files are looked at as long as this lives.
-    let (incoming, live) = open_door(&config, &mut registry).await?;
-    let line = Line::new(&config, live.clone());
+    let (incoming, live) = open_http_port(&config, &mut registry).await?;
+    let shared = Connections::new(&config, live.clone());
 
     // What coordinators have said in this life, for the accounts of users.
     let news = watch::Sender::new(Arc::default());
@@ -95,7 +100,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         &config,
         &config_path,
         known_users(&config, &news)?,
-        line.tasks.clone(),
+        shared.tasks.clone(),
         &mut registry,
         &cancel,
         &mut tasks,
@@ -104,34 +109,33 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     .context("cannot start the supervisor of mysqld")?;
     let (topology, kept) = kept_topology(&config.data_dir);
     if let Some(kept) = &kept {
-        line.cluster_id.send_replace(kept.cluster_id.clone());
+        shared.cluster_id.send_replace(kept.cluster_id.clone());
     }
     let (elsewhere, questions) = asking();
     let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
-    let archives = line.archives(&config, &config_path)?;
+    let archives = shared.archives(&config, &config_path)?;
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
     let own = (&config, config_path.as_path());
     let handle = supervised.as_ref().map(|(handle, ..)| handle);
-    let rows = row_checker(&config, &line, handle)?;
-    if let Some((handle, arrivals, known)) = &supervised {
-        line.learn_cluster_id(known);
-        let (tablet, routing) = ((handle, arrivals), (&topology, &news));
-        line.start_tablet(own, tablet, routing, (&cancel, &mut tasks))?;
+    let rows = row_checker(&config, &shared, handle)?;
+    if let Some((handle, _, known)) = &supervised {
+        shared.learn_cluster_id(known);
+        shared.start_tablet(own, handle, (&topology, &news), (&cancel, &mut tasks))?;
     }
-    let health = Health::new(handle, router.as_ref(), &line, &mut registry);
+    let health = Health::new(handle, router.as_ref(), &shared, &mut registry);
     let parts = (health, handle, rows);
     let problems = start_checks(&config, &topology, parts, &cancel, &mut tasks);
     let mysqld = mysqld_figures(&config, &mut registry);
     let registry = Arc::new(registry);
-    let inspector =
-        inspection::Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
-    let link = inspector.into_link(name(&config), &line, questions, router.as_ref());
-    tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
+    let inspector = Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
+    let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
+    let link = (name(&config), questions);
+    shared.start_streams(supervised.as_ref(), link, requests, (&cancel, &mut tasks));
     // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
-    let publish = Holder(topology.clone(), news);
-    let routing = routing_watch(&config, &line, router.as_ref(), publish, kept);
+    let publish = RoutingPublisher(topology.clone(), news);
+    let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
     tasks.spawn(routing.run(cancel.clone()));
     let (started, is_started) = watch::channel(false);
     let shown = config.router.is_some().then(|| topology.clone());
@@ -139,7 +143,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         registry,
         mysqld,
         reports: handle.map(|it| it.reports.clone()),
-        coordinator: line.connected.subscribe(),
+        coordinator: shared.connected.subscribe(),
         routing: Box::new(move || shown.as_ref().map(Topology::load)),
         started: is_started,
     };
@@ -177,7 +181,7 @@ fn start_checks(
     }
     let (found, unresolved_names) = watch::channel(Vec::new());
     let (names, cancel) = (
-        names::check(config.clone(), topology.clone(), found),
+        host_names::check(config.clone(), topology.clone(), found),
         cancel.clone(),
     );
     tasks.spawn(async move {
@@ -196,10 +200,10 @@ fn start_checks(
 
 fn row_checker(
     config: &Config,
-    line: &Line,
+    shared: &Connections,
     supervisor: Option<&Handle>,
 ) -> anyhow::Result<Option<Arc<RowChecker>>> {
-    let (tls, state) = (config.peer_tls()?, line.tasks.row_check.clone());
+    let (tls, state) = (config.peer_tls()?, shared.tasks.row_check.clone());
     Ok(supervisor.map(|it| RowChecker::new(config, tls, it.reports.clone(), state)))
 }
 
@@ -229,20 +233,20 @@ fn known_users(
 /// How the router and the supervisor hear of keyspaces and users.
 fn routing_watch(
     config: &Config,
-    line: &Line,
+    shared: &Connections,
     router: Option<&RouterHandle>,
-    publish: Holder,
+    publish: RoutingPublisher,
     known: Option<Arc<RoutingSnapshot>>,
-) -> RoutingWatch<Holder> {
+) -> RoutingWatch<RoutingPublisher> {
     RoutingWatch {
-        coordinators: line.coordinators.clone(),
-        tls: line.tls.clone(),
+        coordinators: shared.coordinators.clone(),
+        tls: shared.tls.clone(),
         data_dir: config.data_dir.clone(),
         known,
         router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),
-        cluster_id: line.cluster_id.clone(),
+        cluster_id: shared.cluster_id.clone(),
         publish,
-        connected: line.connected.clone(),
+        connected: shared.connected.clone(),
     }
 }
 
@@ -267,7 +271,7 @@ fn kept_topology(data_dir: &Path) -> (Topology, Option<Arc<RoutingSnapshot>>) {
 }
 
 /// The pages are public to whoever reaches the port: there the agent alone shows a certificate, and none on loopback.
-async fn open_door(
+async fn open_http_port(
     config: &Config,
     registry: &mut Registry,
 ) -> anyhow::Result<(Incoming, Option<Live>)> {
@@ -296,9 +300,9 @@ async fn open_door(
 }
 
 /// Who wants to know the routing state: the router, and whoever keeps the accounts of its users.
-struct Holder(Topology, watch::Sender<Arc<RoutingSnapshot>>);
+struct RoutingPublisher(Topology, watch::Sender<Arc<RoutingSnapshot>>);
 
-impl Publish for Holder {
+impl Publish for RoutingPublisher {
     fn publish(&self, snapshot: Arc<RoutingSnapshot>) {
         self.1.send_if_modified(|known| {
             let is_new = known.cluster_id != snapshot.cluster_id
@@ -311,17 +315,11 @@ impl Publish for Holder {
     }
 }
 
-type Supervised = (
-    Handle,
-    watch::Sender<Option<crate::uplink::desired::Arrival>>,
-    String,
-);
-
 async fn start_supervisor(
     config: &Config,
     config_path: &Path,
     users: KnownUsers,
-    line: TaskLine,
+    task_line: TaskLine,
     registry: &mut Registry,
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -360,7 +358,12 @@ async fn start_supervisor(
     let (supervisor, handle) = Supervisor::new(record, host, state, order, arrived, metrics);
     tasks.spawn(supervisor.run(cancel.clone()));
     let host = (config, mysqld, std::path::absolute(config_path)?);
-    let runner = Runner::new(host, line, handle.reports.clone(), handle.installs.clone());
+    let runner = Runner::new(
+        host,
+        task_line,
+        handle.reports.clone(),
+        handle.installs.clone(),
+    );
     tasks.spawn(runner.run(cancel.clone()));
     tasks.spawn(error_log::look_after(
         Layout::new(&config.data_dir, Some(&mysqld.data_dir)),

@@ -14,6 +14,7 @@ pub mod metrics;
 pub mod mysqld;
 pub mod recovery;
 pub mod replication;
+pub mod requests;
 pub mod row_check;
 pub mod state_file;
 pub mod supervisor;

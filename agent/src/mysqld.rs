@@ -25,7 +25,6 @@ pub mod orphans;
 pub mod passwords;
 pub mod prepared;
 pub mod probe;
-pub mod purge;
 pub mod rewind;
 pub mod safe_settings;
 pub mod service;
@@ -56,6 +55,8 @@ pub const CLONE_USER: &str = "vt_clone";
 pub const APP_USER: &str = "vt_app";
 /// The schema of Vitrail's own tables on every tablet; the router's account cannot see it.
 pub const INTERNAL_SCHEMA: &str = "vitrail";
+/// In mysqld's data directory: whose it is.
+pub const OWNER_FILE: &str = "vitrail-tablet";
 /// What no application may see, by partial revokes.
 const INTERNAL_SCHEMAS: [&str; 3] = ["mysql", "sys", INTERNAL_SCHEMA];
 /// Which rows of `performance_schema.threads` are sessions of applications: all but the agents', the host's root user's and the server's own.
@@ -89,7 +90,7 @@ impl Layout {
 
     /// mysqld's directory is there, and was made by an agent, whole.
     pub fn is_prepared(&self) -> io::Result<bool> {
-        self.mysql_dir.join(init::OWNER_FILE).try_exists()
+        self.mysql_dir.join(OWNER_FILE).try_exists()
     }
 
     /// Where an operator says that the data of this tablet are lost for good. It holds for one directory that is made in their place.

@@ -1,17 +1,40 @@
-//! The connection to the coordinators: sends reports, and receives desired states and routing snapshots.
+//! The connection to the coordinators: sends reports, and receives desired states, routing snapshots and requests.
 //!
 //! It follows the leader and reconnects indefinitely. Without a coordinator, the rest of the agent continues with its
 //! last known state.
 
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use vt_proto::cluster::{Kinship, kinship};
+use vt_proto::{
+    cluster::{Kinship, kinship},
+    wire::{SessionAnswer, SessionQuestion},
+};
 
 pub mod desired;
 pub mod kept;
 pub mod leader;
 pub mod report;
+pub mod router_link;
 pub mod routing;
-pub mod sessions;
+
+/// The stream on which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    Tablet,
+    Routers,
+}
+
+/// Both streams pass the leader's requests to it.
+pub trait RequestHandler: Send + Sync {
+    /// The future must run to its end even if the stream ends, because it may be changing data. None: send no answer.
+    fn answer(
+        self: Arc<Self>,
+        request: SessionQuestion,
+        stream: Stream,
+    ) -> BoxFuture<'static, Option<SessionAnswer>>;
+}
 
 /// Compares a cluster that a coordinator speaks for with the one that is known, and keeps the newest group of it. At the first contact
 /// nothing is known.

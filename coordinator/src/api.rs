@@ -52,10 +52,11 @@ mod lost;
 mod outgoing;
 mod passwords;
 mod prepared;
+mod requests;
+mod router_link;
 mod streams;
 mod users;
 mod views;
-mod waiting;
 mod workflows;
 mod write;
 
@@ -92,18 +93,22 @@ pub fn routes(
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
     let workflows = workflows::Workflows::new(node.clone(), streams.clone(), routers.clone());
     let leadership = Leadership::of(node);
-    let uplink = agent::Uplink::new(node.clone(), streams, leadership.clone(), stop.clone());
-    let uplink = AgentUplinkServer::new(uplink);
+    let uplink = AgentUplinkServer::new(agent::Uplink {
+        node: node.clone(),
+        streams,
+        leadership: leadership.clone(),
+        stop: stop.clone(),
+    });
     let routing = routing::Watches::new(node.clone(), leadership.clone(), stop.clone());
     let routing = RoutingServer::new(routing);
-    let routers = routers::Links::new(
-        node.clone(),
+    let routers = RouterLinkServer::new(router_link::Links {
+        node: node.clone(),
+        workflows: workflows.clone(),
         routers,
-        workflows.clone(),
+        deadlocks: Default::default(),
         leadership,
-        stop.clone(),
-    );
-    let routers = RouterLinkServer::new(routers);
+        stop: stop.clone(),
+    });
     let workflows = WorkflowsServer::new(workflows);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)

@@ -38,6 +38,8 @@ use vt_tls::listen::Limits;
 mod records;
 #[path = "api/refusals.rs"]
 mod refusals;
+#[path = "api/requests.rs"]
+mod requests;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -135,12 +137,16 @@ struct Agent {
 }
 
 async fn attach(channel: Channel, cluster_id: &str, report: wire::Report) -> Result<Agent, Status> {
-    let (reports, stream) = mpsc::channel(8);
     let message = AgentMessage {
         cluster_id: cluster_id.to_owned(),
         report: Some(report),
-        lost_answer: None,
+        ..Default::default()
     };
+    attach_with(channel, message).await
+}
+
+async fn attach_with(channel: Channel, message: AgentMessage) -> Result<Agent, Status> {
+    let (reports, stream) = mpsc::channel(8);
     reports.send(message).await.unwrap();
     let answer = AgentUplinkClient::new(channel)
         .attach(ReceiverStream::new(stream))

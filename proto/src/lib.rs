@@ -28,6 +28,7 @@ pub mod log_tail;
 pub mod moves;
 pub mod prepared;
 pub mod report;
+pub mod requests;
 pub mod revocation;
 pub mod routing;
 pub mod task;

@@ -11,7 +11,7 @@ use tokio::{sync::watch, time::sleep};
 use vt_proto::report::{MysqldState, Report};
 use vt_router::{RouterHandle, observe::pulse::Pulses};
 
-use super::Line;
+use super::Connections;
 use crate::{supervisor::Handle, uplink::report::Outgoing};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ impl Health {
     pub(super) fn new(
         supervisor: Option<&Handle>,
         router: Option<&RouterHandle>,
-        line: &Line,
+        connections: &Connections,
         registry: &mut Registry,
     ) -> Self {
         let routing_age = Gauge::default();
@@ -67,7 +67,7 @@ impl Health {
         Self {
             reports: supervisor.map(|it| it.reports.clone()),
             pulses: router.map(RouterHandle::pulses),
-            is_connected: line.connected.subscribe(),
+            is_connected: connections.connected.subscribe(),
             routing_age,
         }
     }

@@ -6,8 +6,8 @@ use std::{fs, io, path::PathBuf};
 use vt_proto::follow::Follow;
 
 use super::{
-    Layout, accounts,
-    init::{Init, InitError, OWNER_FILE},
+    Layout, OWNER_FILE, accounts,
+    init::{Init, InitError},
     my_cnf::Settings,
     staged::Staged,
 };

@@ -18,7 +18,7 @@ use tokio::{process::Command, time::timeout};
 
 pub use super::accounts::{PasswordError, Passwords};
 use super::{
-    Layout, accounts,
+    Layout, OWNER_FILE, accounts,
     binaries::Binaries,
     my_cnf::{MyCnfError, Purpose, Settings},
 };
@@ -35,8 +35,6 @@ const LEFTOVER_ROUNDS_MAX: usize = 100;
 const LEFTOVER_WAIT: Duration = Duration::from_millis(100);
 /// Does no harm: the copy of an old server has installed a plugin that my.cnf loads too.
 const PLUGIN_LOADED_TWICE: &str = "[MY-013180]";
-/// In mysqld's data directory: whose it is.
-pub const OWNER_FILE: &str = "vitrail-tablet";
 
 /// Why there is no data directory to start mysqld on. Nothing was touched unless the text says so.
 #[derive(Debug, thiserror::Error)]

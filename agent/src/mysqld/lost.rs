@@ -21,8 +21,6 @@ use vt_proto::{
 
 use super::rewind::{METADATA_FILE, READABLE_FILE};
 
-pub mod shelf;
-
 /// Between two scans. They only have to notice what an operator removes.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Told in each report, five times a second: a host loses its primary seldom, and operators look at the newest first.

@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::sync::oneshot;
 use vt_proto::{backups::RestoreFacts, epoch::Epoch, wire};
 
-use super::{Layout, init::OWNER_FILE};
+use super::{Layout, OWNER_FILE};
 use super::{my_cnf::include_text, safe_settings::outside_data_directory};
 use crate::guard::{sync_parent, write_durably};
 

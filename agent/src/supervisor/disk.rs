@@ -133,7 +133,7 @@ pub(super) fn watch_disk(layout: Layout) -> watch::Receiver<Progress> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mysqld::init::OWNER_FILE;
+    use crate::mysqld::OWNER_FILE;
 
     fn progress(begun_ago: Option<Duration>, last: Written, free_bytes: u64) -> Progress {
         Progress {

@@ -539,7 +539,7 @@ fn fence_epoch(data_dir: &Path) -> Option<Epoch> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mysqld::init::OWNER_FILE;
+    use crate::mysqld::OWNER_FILE;
 
     #[test]
     fn data_that_are_missing_are_not_made_anew() {

@@ -9,10 +9,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use tokio::{
-    sync::{Mutex, Semaphore, mpsc, watch},
-    time::sleep,
-};
+use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use vt_backup::Server;
 use vt_client::{Account, Address};
@@ -21,23 +18,17 @@ use vt_proto::{
     report::{MysqldState, Report},
     routing::RoutingSnapshot,
     topology::{Endpoint, TabletKind},
-    wire::{
-        LostAnswer, WorkflowCheckResult, WorkflowInput, WorkflowOrder, WorkflowReport,
-        WorkflowReports, lost_request::What, workflow::Kind,
-    },
+    wire::{WorkflowInput, WorkflowOrder, WorkflowReport, WorkflowReports, workflow::Kind},
 };
 
 use super::{child, frames, usage};
 use crate::{
     config::Config,
-    mysqld::{ADMIN_USER, Layout, lost::shelf::Question},
+    mysqld::{ADMIN_USER, Layout},
     uplink::report::{Outgoing, TaskLine},
 };
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// The coordinator waits a little longer.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
-const QUESTIONS_MAX: usize = 16;
 
 /// This host's mysqld, with the agent's account.
 pub fn own_server(config: &Config) -> Server {
@@ -240,56 +231,4 @@ fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
     let is_urgent = old.is_none_or(|old| essence(&old) != essence(&new));
     all.reports.push(new);
     is_urgent
-}
-
-/// Answers the coordinator's checks of workflows, and hands other questions on.
-pub fn serve_checks(others: mpsc::Sender<Question>, server: Server) -> mpsc::Sender<Question> {
-    let (sender, mut questions) = mpsc::channel::<Question>(QUESTIONS_MAX);
-    // Checks take turns, because they share a schema for their trials.
-    let (room, server) = (
-        Arc::new(Semaphore::new(QUESTIONS_MAX)),
-        Arc::new(Mutex::new(server)),
-    );
-    tokio::spawn(async move {
-        while let Some((request, waiter)) = questions.recv().await {
-            let Some(What::CheckWorkflow(check)) = &request.what else {
-                // A full queue drops the waiter, which is an answer too.
-                let _ = others.try_send((request, waiter));
-                continue;
-            };
-            let order = check.order.clone().unwrap_or_default();
-            let (place, server) = (Arc::clone(&room).try_acquire_owned(), Arc::clone(&server));
-            tokio::spawn(async move {
-                let checked = match &place {
-                    Ok(_) => check_in_turn(&server, &order).await,
-                    Err(_) => Err("too many checks of tables are waiting: try again".to_owned()),
-                };
-                // Who asked may have gone.
-                let _ = waiter.send(LostAnswer {
-                    id: request.id,
-                    error: checked.as_ref().err().cloned(),
-                    workflow_check: checked.ok(),
-                    ..LostAnswer::default()
-                });
-            });
-        }
-    });
-    sender
-}
-
-async fn check_in_turn(
-    server: &Mutex<Server>,
-    order: &WorkflowOrder,
-) -> Result<WorkflowCheckResult, String> {
-    let checking = tokio::time::timeout(CHECK_TIME_MAX, async {
-        let server = server.lock().await;
-        match vt_workflow::moves::is_move(order) {
-            true => Box::pin(vt_workflow::moves::check(&server, order)).await,
-            false => Box::pin(vt_workflow::check(&server, order)).await,
-        }
-    });
-    match checking.await {
-        Ok(checked) => checked.map_err(|error| error.to_string()),
-        Err(_) => Err("checking the tables took too long: try again".to_owned()),
-    }
 }

@@ -110,9 +110,8 @@ impl KeptOrder {
 fn encode(cluster_id: String, desired: Desired) -> io::Result<Vec<u8>> {
     let message = wire::CoordinatorMessage {
         cluster_id,
-        leader_term: 0,
         desired: Some(desired.without_secrets().into()),
-        lost_request: None,
+        ..Default::default()
     };
     let body = message.encode_to_vec();
     let mut bytes = MAGIC.to_vec();

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{
-    Status,
+    Response, Status,
     transport::{Channel, Endpoint as Dial},
 };
 use vt_proto::topology::Endpoint;
@@ -18,6 +18,8 @@ use vt_tls::{dial::connect_live, live::Live};
 pub const LEADER_KEY: &str = "vitrail-leader";
 /// A member that does not take a connection so soon is asked later.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// An answer to the opening of a stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first pause after a whole round in vain, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -108,6 +110,16 @@ const HINTS_MAX: u32 = 3;
 fn named_leader(status: &Status) -> Option<Endpoint> {
     let text = status.metadata().get(LEADER_KEY)?.to_str().ok()?;
     crate::config::parse_endpoint(text).ok()
+}
+
+/// Waits until the coordinator has accepted a stream. `what` names it in the error.
+pub async fn open<T>(
+    what: &str,
+    opening: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded(format!("timed out opening {what}"));
+    let response = timeout(OPEN_TIMEOUT, opening).await.map_err(late)?;
+    response.map(Response::into_inner)
 }
 
 /// Opens a channel to a member: with the agent's certificate, or in plaintext where it has none. One that is gone without a word

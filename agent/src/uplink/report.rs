@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
-    time::{Instant, sleep_until, timeout},
+    sync::{Notify, mpsc, watch},
+    time::{Instant, sleep_until},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -15,15 +15,16 @@ use vt_proto::{
     task::TaskReports,
     topology::Endpoint,
     wire::{
-        AgentMessage, AtomicCommits, LostAnswer, LostRequest, WorkflowReports,
+        AgentMessage, AtomicCommits, SessionQuestion, WorkflowReports,
         agent_uplink_client::AgentUplinkClient,
     },
 };
 use vt_tls::live::Live;
 
 use super::{
+    RequestHandler, Stream,
     desired::{Arrival, read},
-    leader::{Search, dial},
+    leader::{Search, dial, open},
     learn,
     routing::MESSAGE_LENGTH_MAX,
 };
@@ -39,8 +40,8 @@ const SPREAD: Duration = Duration::from_millis(150);
 /// Not so soon as the leader counts this agent as silent: where a network lets nothing but new connections pass, writes do not pass
 /// either, and the leader has to see that.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// An answer to the opening of the stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Outbox = mpsc::Sender<AgentMessage>;
 
 /// A report on its way out.
 #[derive(Clone, Debug)]
@@ -91,8 +92,7 @@ pub struct Uplink {
     pub connected: watch::Sender<bool>,
     /// The connection to it, for what else goes that way.
     pub leader: watch::Sender<Option<Channel>>,
-    /// What operators ask about lost transactions, with who waits for the answer.
-    pub questions: mpsc::Sender<(LostRequest, oneshot::Sender<LostAnswer>)>,
+    pub requests: Arc<dyn RequestHandler>,
 }
 
 impl Uplink {
@@ -104,7 +104,7 @@ impl Uplink {
             () = async {
                 loop {
                     let member = search.next().await;
-                    let ended = self.line(&member, &mut search).await;
+                    let ended = self.run_stream(&member, &mut search).await;
                     self.leader.send_replace(None);
                     let was_up = self.connected.send_if_modified(|is| std::mem::replace(is, false));
                     if was_up {
@@ -118,7 +118,7 @@ impl Uplink {
     }
 
     /// One stream, from its opening to its end.
-    async fn line(&mut self, member: &Endpoint, search: &mut Search) -> Status {
+    async fn run_stream(&mut self, member: &Endpoint, search: &mut Search) -> Status {
         let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
             Ok(channel) => channel,
             Err(status) => return status,
@@ -132,17 +132,16 @@ impl Uplink {
         let mut client =
             AgentUplinkClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.attach(ReceiverStream::new(stream));
-        let mut inbox = match timeout(OPEN_TIMEOUT, opening).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return status,
-            Err(_) => return Status::deadline_exceeded("timed out opening the stream"),
+        let mut inbox = match open("the stream", opening).await {
+            Ok(inbox) => inbox,
+            Err(status) => return status,
         };
         let mut greeted = false;
         loop {
             let due = pace.due();
             tokio::select! {
                 message = inbox.message() => match message {
-                    Ok(Some(message)) => {
+                    Ok(Some(mut message)) => {
                         if !greeted {
                             greeted = true;
                             search.succeeded(member);
@@ -150,8 +149,10 @@ impl Uplink {
                             self.connected.send_replace(true);
                             self.leader.send_replace(Some(channel.clone()));
                         }
-                        if let Some(request) = &message.lost_request {
-                            self.answer(request.clone(), &outbox);
+                        if let Some(request) = message.request.take() {
+                            self.answer(*request, false, &outbox);
+                        } else if let Some(request) = message.legacy_request.take() {
+                            self.answer(request.into(), true, &outbox);
                         }
                         match read(message) {
                             Ok(Some(arrival)) => self.hand_over(arrival),
@@ -195,35 +196,26 @@ impl Uplink {
     }
 
     /// From beside the stream: a disk may hang, and reports go on.
-    fn answer(&self, request: LostRequest, outbox: &mpsc::Sender<AgentMessage>) {
-        let id = request.id;
-        let (waiter, answered) = oneshot::channel();
-        let is_asked = self.questions.try_send((request, waiter)).is_ok();
+    fn answer(&self, request: SessionQuestion, is_legacy: bool, outbox: &Outbox) {
+        let answering = self.requests.clone().answer(request, Stream::Tablet);
         let (outbox, cluster_id) = (outbox.clone(), self.cluster_id.borrow().clone());
         tokio::spawn(async move {
-            let answer = match is_asked {
-                true => answered.await.ok(),
-                false => None,
-            };
-            let message = AgentMessage {
+            let answer = answering.await?;
+            let mut message = AgentMessage {
                 cluster_id,
-                report: None,
-                lost_answer: Some(answer.unwrap_or_else(|| LostAnswer {
-                    id,
-                    error: Some("earlier requests are still waiting for the disk".to_owned()),
-                    ..LostAnswer::default()
-                })),
+                ..AgentMessage::default()
             };
+            if is_legacy {
+                message.legacy_answer = Some(answer.into());
+            } else {
+                message.answer = Some(Box::new(answer));
+            }
             // The stream may have ended meanwhile.
-            let _ = outbox.send(message).await;
+            outbox.send(message).await.ok()
         });
     }
 
-    fn send_due(
-        &mut self,
-        outbox: &mpsc::Sender<AgentMessage>,
-        pace: &mut Pace,
-    ) -> Result<(), Status> {
+    fn send_due(&mut self, outbox: &Outbox, pace: &mut Pace) -> Result<(), Status> {
         let newest = self.reports.borrow_and_update().clone();
         let Some(outgoing) = newest else {
             // Nothing was observed yet.
@@ -245,7 +237,8 @@ impl Uplink {
         let message = AgentMessage {
             cluster_id: self.cluster_id.borrow().clone(),
             report: Some(report.into()),
-            lost_answer: None,
+            knows_requests: true,
+            ..AgentMessage::default()
         };
         pace.sent(Some(&outgoing.report));
         outbox

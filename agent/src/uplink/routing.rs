@@ -13,7 +13,7 @@ use std::{
 use prost::Message;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -27,7 +27,7 @@ use vt_proto::{
 use vt_tls::live::Live;
 
 use super::{
-    leader::{Search, dial},
+    leader::{Search, dial, open},
     learn,
 };
 use crate::guard::write_durably;
@@ -44,8 +44,6 @@ const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(1);
 /// A member that is cut off is noticed sooner than a primary is replaced: until then the router does not learn of the new one.
 const KEEPALIVE: Duration = Duration::from_millis(450);
-/// An answer to the opening of the watch.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
@@ -85,14 +83,14 @@ impl<P: Publish> RoutingWatch<P> {
             turn: Arc::default(),
         };
         loop {
-            let line = async {
+            let stream = async {
                 let member = search.next().await;
-                let ended = self.line(&member, &mut search, &mut saver).await;
+                let ended = self.run_stream(&member, &mut search, &mut saver).await;
                 (member, ended)
             };
             let (member, ended) = tokio::select! {
                 () = cancel.cancelled() => break,
-                over = line => over,
+                over = stream => over,
             };
             self.connected
                 .send_if_modified(|is| std::mem::replace(is, false));
@@ -104,7 +102,12 @@ impl<P: Publish> RoutingWatch<P> {
         saver.save().await;
     }
 
-    async fn line(&mut self, member: &Endpoint, search: &mut Search, saver: &mut Saver) -> Status {
+    async fn run_stream(
+        &mut self,
+        member: &Endpoint,
+        search: &mut Search,
+        saver: &mut Saver,
+    ) -> Status {
         let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
             Ok(channel) => channel,
             Err(status) => return status,
@@ -116,14 +119,9 @@ impl<P: Publish> RoutingWatch<P> {
             after: self.known.as_ref().map(|known| known.version.into()),
             relay: false,
         });
-        let mut inbox = match timeout(OPEN_TIMEOUT, opening).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return status,
-            Err(_) => {
-                return Status::deadline_exceeded(
-                    "timed out opening the stream of routing updates",
-                );
-            }
+        let mut inbox = match open("the stream of routing updates", opening).await {
+            Ok(inbox) => inbox,
+            Err(status) => return status,
         };
         let settled = sleep_until(Instant::now() + SETTLED);
         tokio::pin!(settled);

@@ -1,13 +1,11 @@
 //! The stream between an agent and the leader: reports go to the node, and the newest desired state goes back.
 
 use std::{
-    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use tokio::sync::{mpsc, watch};
-use tokio_stream::Stream;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
@@ -15,17 +13,17 @@ use vt_proto::{
     desired::Desired,
     report::Report,
     wire::{
-        AgentMessage, CoordinatorMessage, LostAnswer, LostRequest, agent_uplink_server::AgentUplink,
+        AgentMessage, CoordinatorMessage, LegacyRequest, SessionAnswer, SessionQuestion,
+        agent_uplink_server::AgentUplink,
     },
 };
 
 use super::{
     error,
     leadership::Leadership,
-    outgoing::{Item, outgoing},
+    outgoing::{Messages, Outgoing, spawn_stream},
     require_cluster, require_leader,
-    streams::{ASKS_MAX, Ask, Claim, Streams},
-    waiting::Waiting,
+    streams::{Claim, Streams},
 };
 use crate::node::{Handle, NodeStatus};
 
@@ -34,36 +32,18 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Agents report several times a second; a stream that is silent for so long is dead, also when the network does not say so.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-type Outgoing = mpsc::Sender<Item<CoordinatorMessage>>;
-
 /// The service.
 pub struct Uplink {
-    node: Handle,
-    streams: Arc<Streams>,
-    leadership: Leadership,
-    stop: CancellationToken,
-}
-
-impl Uplink {
-    /// The service of this node; `stop` ends its streams.
-    pub fn new(
-        node: Handle,
-        streams: Arc<Streams>,
-        leadership: Leadership,
-        stop: CancellationToken,
-    ) -> Self {
-        Self {
-            node,
-            leadership,
-            streams,
-            stop,
-        }
-    }
+    pub node: Handle,
+    pub streams: Arc<Streams>,
+    pub leadership: Leadership,
+    /// Ends all streams.
+    pub stop: CancellationToken,
 }
 
 #[tonic::async_trait]
 impl AgentUplink for Uplink {
-    type AttachStream = Pin<Box<dyn Stream<Item = Result<CoordinatorMessage, Status>> + Send>>;
+    type AttachStream = Messages<CoordinatorMessage>;
 
     async fn attach(
         &self,
@@ -71,28 +51,18 @@ impl AgentUplink for Uplink {
     ) -> Result<Response<Self::AttachStream>, Status> {
         let status = self.node.status();
         require_leader(&status.borrow())?;
-        let (outgoing, messages) = outgoing();
-        let link = Link {
-            node: self.node.clone(),
-            streams: self.streams.clone(),
-            status,
-            leadership: self.leadership.clone(),
-            incoming: request.into_inner(),
-            outgoing: outgoing.clone(),
-        };
-        let stop = self.stop.clone();
-        tokio::spawn(async move {
-            let end = tokio::select! {
-                end = link.run() => end,
-                () = stop.cancelled() => error::retry("this coordinator is stopping".to_owned()),
-                () = outgoing.closed() => return,
+        Ok(spawn_stream(self.stop.clone(), |outgoing| {
+            let link = Link {
+                node: self.node.clone(),
+                streams: self.streams.clone(),
+                status,
+                leadership: self.leadership.clone(),
+                incoming: request.into_inner(),
+                outgoing,
+                knows_requests: false,
             };
-            // The agent may have gone; then nobody needs the reason.
-            drop(
-                tokio::time::timeout(FIRST_REPORT_TIMEOUT, outgoing.send(Box::new(Err(end)))).await,
-            );
-        });
-        Ok(Response::new(Box::pin(messages)))
+            link.run()
+        }))
     }
 }
 
@@ -103,17 +73,19 @@ struct Link {
     status: watch::Receiver<NodeStatus>,
     leadership: Leadership,
     incoming: Streaming<AgentMessage>,
-    outgoing: Outgoing,
+    outgoing: Outgoing<CoordinatorMessage>,
+    /// Otherwise the agent is of an earlier release.
+    knows_requests: bool,
 }
 
 /// Gives the alias back however the stream ends.
-struct Held {
+struct AliasGuard {
     claim: Claim,
     streams: Arc<Streams>,
     node: Handle,
 }
 
-impl Drop for Held {
+impl Drop for AliasGuard {
     fn drop(&mut self) {
         if !self.streams.release(&self.claim) {
             return;
@@ -128,8 +100,10 @@ impl Link {
     /// Serves until there is a reason to end.
     async fn run(mut self) -> Status {
         let first = match tokio::time::timeout(FIRST_REPORT_TIMEOUT, self.next()).await {
-            Ok(Ok(Heard::Report(report))) => *report,
-            Ok(Ok(Heard::Answer(_))) => return not_a_report(),
+            Ok(Ok(AgentEvent::Report(report))) => *report,
+            Ok(Ok(AgentEvent::Answer(_))) => {
+                return Status::invalid_argument("an agent's first message must be a report");
+            }
             Ok(Err(end)) => return end,
             Err(_) => {
                 return Status::deadline_exceeded("timed out waiting for the agent's first report");
@@ -139,7 +113,7 @@ impl Link {
             Ok(claim) => claim,
             Err(why) => return Status::already_exists(why),
         };
-        let mut held = Held {
+        let mut held = AliasGuard {
             claim,
             streams: self.streams.clone(),
             node: self.node.clone(),
@@ -160,17 +134,17 @@ impl Link {
         // What was published before this stream is its first message.
         desired.mark_changed();
         let mut unsent = false;
-        let mut asked = Asked::default();
+        let mut unsent_request = None;
         let outgoing = self.outgoing.clone();
         let lost = self.leadership.clone().lost();
         tokio::pin!(lost);
         loop {
             tokio::select! {
-                heard = tokio::time::timeout(SILENCE_MAX, next(&mut self.incoming, &self.status)) => {
+                heard = tokio::time::timeout(SILENCE_MAX, self.next()) => {
                     let report = match heard {
-                        Ok(Ok(Heard::Report(report))) => *report,
-                        Ok(Ok(Heard::Answer(answer))) => {
-                            asked.answered(*answer);
+                        Ok(Ok(AgentEvent::Report(report))) => *report,
+                        Ok(Ok(AgentEvent::Answer(answer))) => {
+                            claim.requests.answered(*answer);
                             continue;
                         }
                         Ok(Err(end)) => return end,
@@ -184,8 +158,10 @@ impl Link {
                     Ok(()) => unsent = true,
                     Err(_) => return error::retry("this coordinator is stopping".to_owned()),
                 },
-                Some(ask) = claim.asks.recv(), if asked.unsent.is_none() => asked.ask(*ask),
-                permit = outgoing.reserve(), if unsent || asked.unsent.is_some() => {
+                Some(request) = claim.requests.next(), if unsent_request.is_none() => {
+                    unsent_request = Some(Box::new(request));
+                }
+                permit = outgoing.reserve(), if unsent || unsent_request.is_some() => {
                     let Ok(permit) = permit else {
                         return Status::cancelled("the agent has disconnected");
                     };
@@ -194,8 +170,8 @@ impl Link {
                         if let Some(newest) = desired.borrow_and_update().as_deref() {
                             permit.send(Box::new(Ok(self.message(newest))));
                         }
-                    } else if let Some(request) = asked.unsent.take() {
-                        permit.send(Box::new(Ok(self.question(request))));
+                    } else if let Some(request) = unsent_request.take() {
+                        permit.send(Box::new(Ok(self.request(request))));
                     }
                 }
                 end = &mut lost => return end,
@@ -217,22 +193,40 @@ impl Link {
             cluster_id: status.cluster_id.clone(),
             leader_term: status.term,
             desired: Some(desired.into()),
-            lost_request: None,
+            ..CoordinatorMessage::default()
         }
     }
 
-    fn question(&self, request: LostRequest) -> CoordinatorMessage {
+    fn request(&self, request: Box<SessionQuestion>) -> CoordinatorMessage {
         let status = self.status.borrow();
+        let legacy_request = LegacyRequest::of(&request).filter(|_| !self.knows_requests);
         CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),
             leader_term: status.term,
             desired: None,
-            lost_request: Some(request),
+            request: legacy_request.is_none().then_some(request),
+            legacy_request,
         }
     }
 
-    async fn next(&mut self) -> Result<Heard, Status> {
-        next(&mut self.incoming, &self.status).await
+    /// The next message; cancelling it loses nothing.
+    async fn next(&mut self) -> Result<AgentEvent, Status> {
+        let message = self.incoming.message().await?;
+        let message = message.ok_or_else(|| Status::cancelled("the agent has ended its stream"))?;
+        require_cluster(&self.status.borrow(), &message.cluster_id)?;
+        self.knows_requests |= message.knows_requests;
+        let legacy_answer = message.legacy_answer.map(|it| Box::new(it.into()));
+        match (message.report, message.answer.or(legacy_answer)) {
+            (Some(report), _) => {
+                let report =
+                    Report::try_from(report).map_err(|error| error::of_conversion(&error))?;
+                Ok(AgentEvent::Report(Box::new(report)))
+            }
+            (None, Some(answer)) => Ok(AgentEvent::Answer(answer)),
+            (None, None) => Err(Status::invalid_argument(
+                "the agent's message has neither a report nor an answer",
+            )),
+        }
     }
 
     async fn hand_in(&self, claim: &Claim, report: Report) -> Result<(), Status> {
@@ -265,54 +259,9 @@ impl Link {
 }
 
 /// What an agent says.
-enum Heard {
+enum AgentEvent {
     Report(Box<Report>),
-    Answer(Box<LostAnswer>),
-}
-
-fn not_a_report() -> Status {
-    Status::invalid_argument("an agent's first message must be a report")
-}
-
-/// The next message; cancelling it loses nothing.
-async fn next(
-    incoming: &mut Streaming<AgentMessage>,
-    status: &watch::Receiver<NodeStatus>,
-) -> Result<Heard, Status> {
-    let message = incoming.message().await?;
-    let message = message.ok_or_else(|| Status::cancelled("the agent has ended its stream"))?;
-    require_cluster(&status.borrow(), &message.cluster_id)?;
-    match (message.report, message.lost_answer) {
-        (Some(report), _) => {
-            let report = Report::try_from(report).map_err(|error| error::of_conversion(&error))?;
-            Ok(Heard::Report(Box::new(report)))
-        }
-        (None, Some(answer)) => Ok(Heard::Answer(Box::new(answer))),
-        (None, None) => Err(Status::invalid_argument(
-            "the agent's message has neither a report nor an answer",
-        )),
-    }
-}
-
-/// What operators have asked of one agent.
-#[derive(Default)]
-struct Asked {
-    unsent: Option<LostRequest>,
-    /// An agent that never answers keeps nobody else from asking.
-    waiting: Waiting<LostAnswer, ASKS_MAX>,
-}
-
-impl Asked {
-    fn ask(&mut self, ask: Ask) {
-        self.unsent = Some(LostRequest {
-            id: self.waiting.add(ask.answer),
-            ..ask.request
-        });
-    }
-
-    fn answered(&mut self, answer: LostAnswer) {
-        self.waiting.answered(answer.id, answer);
-    }
+    Answer(Box<SessionAnswer>),
 }
 
 #[cfg(test)]

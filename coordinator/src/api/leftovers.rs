@@ -5,12 +5,11 @@ use vt_coordinator_core::{Core, intent};
 use vt_proto::{
     convert::parse,
     ids::{KeyspaceName, ReplicaSetName},
-    wire::{self, lost_request::What},
+    wire::{self, session_question::What},
 };
 
 use super::{
     error,
-    lost::ask,
     routers::Routers,
     streams::Streams,
     table_sizes,
@@ -51,7 +50,7 @@ pub(super) async fn purge(
     let what = What::DropSchemas(wire::DropSchemas {
         keyspace: request.name,
     });
-    let answer = ask(streams, &primary, String::new(), what).await?;
+    let answer = streams.ask(&primary, what).await?;
     let done = answer.dropped_schemas.unwrap_or_default();
     Ok(wire::PurgeKeyspaceResponse {
         dropped: done.dropped,

@@ -1,16 +1,13 @@
 //! The admin API for lost transactions that hosts have saved. Requests go to the agent over its stream to the leader.
 //! Users' rows pass through here, and are neither stored nor logged.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
     convert::parse,
     gtid::GtidSet,
     ids::TabletAlias,
-    wire::{self, LostAnswer, LostRequest, lost_request::What},
+    wire::{self, session_question::What},
 };
 
 use super::{
@@ -20,10 +17,6 @@ use super::{
 };
 use crate::node::Handle;
 
-/// An agent reads a piece of a file; longer than a busy disk takes, shorter than vtctl waits.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
-/// The check of a workflow reads every table of a keyspace. The agent gives up a little sooner.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(95);
 /// Of one piece, well below what a message may be.
 const PIECE_BYTES_MAX: u32 = 1 << 20;
 
@@ -38,8 +31,9 @@ pub(super) async fn read(
     let piece = wire::ReadLost {
         offset: request.offset,
         length_max: PIECE_BYTES_MAX,
+        directory: request.directory,
     };
-    let answer = ask(streams, &alias, request.directory, What::Read(piece)).await?;
+    let answer = streams.ask(&alias, What::ReadLost(piece)).await?;
     Ok(Response::new(wire::ReadLostResponse {
         content: answer.content,
         total_bytes: answer.total_bytes,
@@ -60,10 +54,11 @@ pub(super) async fn forget(
         intent::forget_lost(core.state(), &tablet, &directory, &gtids, id, now)
     };
     let written = write(node, request.request_id, CONFLICTS_MAX, make).await?;
-    let what = What::Forget(wire::ForgetLost {
+    let what = What::ForgetLost(wire::ForgetLost {
         gtids: request.gtids,
+        directory: request.directory,
     });
-    ask(streams, &alias, request.directory, what).await?;
+    streams.ask(&alias, what).await?;
     let revision = written.revision;
     Ok(Response::new(wire::WriteResponse {
         revision,
@@ -73,38 +68,4 @@ pub(super) async fn forget(
 
 fn alias(text: &str) -> Result<TabletAlias, Status> {
     parse("tablet", text).map_err(|error| error::of_conversion(&error))
-}
-
-pub(super) async fn ask(
-    streams: &Streams,
-    alias: &TabletAlias,
-    directory: String,
-    what: What,
-) -> Result<LostAnswer, Status> {
-    let limit = match what {
-        What::CheckWorkflow(_) => CHECK_TIMEOUT,
-        _ => ANSWER_TIMEOUT,
-    };
-    let request = LostRequest {
-        id: 0,
-        directory,
-        what: Some(what),
-    };
-    let Some(answered) = streams.ask(alias, request) else {
-        return Err(error::retry(format!(
-            "the agent of {alias} is not connected to the leader, or is busy with another request"
-        )));
-    };
-    let answer = timeout(limit, answered).await.map_err(|_| {
-        Status::failed_precondition(format!(
-            "the agent of {alias} did not answer within {} s: its disk hangs, or its version is too old for this request",
-            limit.as_secs()
-        ))
-    })?;
-    let answer =
-        answer.map_err(|_| error::retry(format!("the agent of {alias} has disconnected")))?;
-    match answer.error {
-        Some(why) => Err(Status::failed_precondition(format!("{alias}: {why}"))),
-        None => Ok(answer),
-    }
 }

@@ -1,17 +1,45 @@
 //! The channel that carries messages to one caller's stream.
 
-use tokio::sync::mpsc;
+use std::{pin::Pin, time::Duration};
+
+use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
-use tonic::Status;
+use tokio_util::sync::CancellationToken;
+use tonic::{Response, Status};
+
+use super::error;
 
 /// One message under way is enough: what comes after it is looked up when it has left.
 pub const OUTGOING_MAX: usize = 1;
+/// How long an agent may take to accept a message.
+pub const TAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Boxed, for a channel makes room for 32 items at once, and thousands of agents and routers have one each.
 pub type Item<T> = Box<Result<T, Status>>;
+pub type Outgoing<T> = mpsc::Sender<Item<T>>;
+pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A way and what the stream takes from it.
-pub fn outgoing<T>() -> (mpsc::Sender<Item<T>>, impl Stream<Item = Result<T, Status>>) {
+pub fn outgoing<T>() -> (Outgoing<T>, impl Stream<Item = Result<T, Status>>) {
     let (sender, receiver) = mpsc::channel::<Item<T>>(OUTGOING_MAX);
     (sender, ReceiverStream::new(receiver).map(|item| *item))
+}
+
+/// Serves an agent's stream in a task of its own, and sends the reason for its end as the last message.
+pub fn spawn_stream<T: Send + 'static, F: Future<Output = Status> + Send + 'static>(
+    stop: CancellationToken,
+    serve: impl FnOnce(Outgoing<T>) -> F,
+) -> Response<Messages<T>> {
+    let (outgoing, messages) = outgoing();
+    let serving = Box::pin(serve(outgoing.clone()));
+    tokio::spawn(async move {
+        let end = tokio::select! {
+            end = serving => end,
+            () = stop.cancelled() => error::retry("this coordinator is stopping".to_owned()),
+            () = outgoing.closed() => return,
+        };
+        // The agent may have gone; then nobody needs the reason.
+        drop(timeout(TAKE_TIME_MAX, outgoing.send(Box::new(Err(end)))).await);
+    });
+    Response::new(Box::pin(messages))
 }

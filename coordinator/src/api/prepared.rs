@@ -6,13 +6,11 @@ use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
     convert::parse,
     ids::{ReplicaSetName, TabletAlias},
-    wire::{self, lost_request::What},
+    wire::{self, session_question::What},
 };
 
 use super::{
-    error,
-    lost::ask,
-    require_leader,
+    error, require_leader,
     streams::Streams,
     write::{CONFLICTS_MAX, write},
 };
@@ -27,7 +25,7 @@ pub(super) async fn list(
     require_leader(&node.status().borrow())?;
     let primary = holder(node, &name(&request.replica_set)?).await?;
     let what = What::ListPrepared(wire::ListPrepared {});
-    let answer = ask(streams, &primary, String::new(), what).await?;
+    let answer = streams.ask(&primary, what).await?;
     Ok(Response::new(wire::ListPreparedResponse {
         transactions: answer.prepared,
         tablet: primary.to_string(),
@@ -54,7 +52,7 @@ pub(super) async fn end(
         transaction: Some(transaction),
         commit,
     });
-    ask(streams, &primary, String::new(), what).await?;
+    streams.ask(&primary, what).await?;
     let revision = written.revision;
     Ok(Response::new(wire::WriteResponse {
         revision,

@@ -1,13 +1,12 @@
 //! Streams routing to routers: first what they lack, then each change; a slow router skips to the newest. Every member
 //! serves it: a follower relays the leader's updates, and ends its streams when it has no contact with a leader.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{mpsc, watch},
+    sync::watch,
     time::{Instant, sleep_until},
 };
-use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tracing::debug;
@@ -19,7 +18,7 @@ use vt_proto::{
 use super::{
     error,
     leadership::Leadership,
-    outgoing::{Item, outgoing},
+    outgoing::{Messages, Outgoing, outgoing},
     require_cluster, require_leader,
 };
 use crate::{
@@ -29,8 +28,6 @@ use crate::{
 
 /// Between two messages to one router: in a storm of changes it gets them together.
 const SPACING: Duration = Duration::from_millis(5);
-
-type Outgoing = mpsc::Sender<Item<RoutingUpdate>>;
 
 /// The service.
 pub struct Watches {
@@ -52,7 +49,7 @@ impl Watches {
 
 #[tonic::async_trait]
 impl Routing for Watches {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingUpdate, Status>> + Send>>;
+    type WatchStream = Messages<RoutingUpdate>;
 
     async fn watch(
         &self,
@@ -102,7 +99,7 @@ fn is_useless(news: &News, lost: &watch::Receiver<bool>, after: Option<RoutingVe
 struct Reader {
     news: Arc<News>,
     at: Option<RoutingVersion>,
-    outgoing: Outgoing,
+    outgoing: Outgoing<RoutingUpdate>,
 }
 
 impl Reader {
@@ -137,10 +134,11 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc;
     use vt_proto::{epoch::Revision, routing, wire::routing_update::Update};
 
     use super::*;
-    use crate::api::outgoing::OUTGOING_MAX;
+    use crate::api::outgoing::{Item, OUTGOING_MAX};
 
     fn publish(news: &News, health: u64) {
         let snapshot = routing::RoutingSnapshot {

@@ -7,28 +7,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use vt_proto::{
     ids::TabletAlias,
     report::Report,
     topology::Endpoint,
-    wire::{LostAnswer, LostRequest},
+    wire::{SessionAnswer, SessionQuestion, session_question::What},
 };
 
-use super::passwords::Passwords;
+use super::{
+    error,
+    passwords::Passwords,
+    requests::{RequestSender, Requests, channel},
+};
 
 /// A stream that brought no report for so long does not keep another host away: agents report several times a second.
 const HELD: Duration = Duration::from_secs(3);
 
 /// Questions on their way to one agent, and as many that wait for its answer. Many schema changes may be checked at once.
-pub const ASKS_MAX: usize = 16;
-
-/// A question to an agent, and who waits for the answer.
-pub struct Ask {
-    pub request: LostRequest,
-    pub answer: oneshot::Sender<LostAnswer>,
-}
+const ASKS_MAX: usize = 16;
+/// An agent reads a piece of a file; longer than a busy disk takes, shorter than vtctl waits.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+/// The check of a workflow reads every table of a keyspace. The agent gives up a little sooner.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(95);
 
 /// Where an agent speaks from. Its data directory's lock lets only one agent speak for one mysqld.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,18 +40,18 @@ struct Origin {
     mysql: Endpoint,
 }
 
-struct Open {
+struct OpenStream {
     origin: Origin,
     number: u64,
     last_report: Instant,
     taken_over: CancellationToken,
-    asks: mpsc::Sender<Box<Ask>>,
+    requests: RequestSender,
 }
 
 #[derive(Default)]
 struct Inner {
     next: u64,
-    open: BTreeMap<TabletAlias, Open>,
+    open: BTreeMap<TabletAlias, OpenStream>,
 }
 
 /// The open streams of this member.
@@ -65,8 +68,7 @@ pub struct Claim {
     number: u64,
     /// Cancelled when a newer stream of the same agent takes over.
     pub taken_over: CancellationToken,
-    /// What is asked of this agent. Boxed, for a channel makes room for many items at once.
-    pub asks: mpsc::Receiver<Box<Ask>>,
+    pub requests: Requests,
 }
 
 impl Streams {
@@ -90,33 +92,55 @@ impl Streams {
         inner.next += 1;
         let number = inner.next;
         let taken_over = CancellationToken::new();
-        let (asking, asks) = mpsc::channel(ASKS_MAX);
-        let open = Open {
+        let (sender, requests) = channel(ASKS_MAX);
+        let open = OpenStream {
             origin,
             number,
             last_report: now,
             taken_over: taken_over.clone(),
-            asks: asking,
+            requests: sender,
         };
         inner.open.insert(alias.clone(), open);
         Ok(Claim {
             alias,
             number,
             taken_over,
-            asks,
+            requests,
         })
     }
 
-    /// Asks an agent, if it has a stream here that is not busy with other questions. Who asks hears of the stream's end.
-    pub fn ask(
-        &self,
-        alias: &TabletAlias,
-        request: LostRequest,
-    ) -> Option<oneshot::Receiver<LostAnswer>> {
-        let (answer, answered) = oneshot::channel();
-        let ask = Box::new(Ask { request, answer });
-        let asks = self.lock().open.get(alias)?.asks.clone();
-        asks.try_send(ask).ok().map(|()| answered)
+    /// Sends a request to the agent of one tablet, and waits for the answer. The agent's error becomes the status.
+    pub async fn ask(&self, alias: &TabletAlias, what: What) -> Result<SessionAnswer, Status> {
+        let limit = match what {
+            What::CheckWorkflow(_) => CHECK_TIMEOUT,
+            _ => ANSWER_TIMEOUT,
+        };
+        let request = SessionQuestion {
+            what: Some(what),
+            ..SessionQuestion::default()
+        };
+        let sent = self
+            .lock()
+            .open
+            .get(alias)
+            .and_then(|it| it.requests.send(request));
+        let Some(answered) = sent else {
+            return Err(error::retry(format!(
+                "the agent of {alias} is not connected to the leader, or is busy with another request"
+            )));
+        };
+        let answer = timeout(limit, answered).await.map_err(|_| {
+        Status::failed_precondition(format!(
+            "the agent of {alias} did not answer within {} s: its disk hangs, or its version is too old for this request",
+            limit.as_secs()
+        ))
+    })?;
+        let answer =
+            answer.map_err(|_| error::retry(format!("the agent of {alias} has disconnected")))?;
+        match answer.error {
+            Some(why) => Err(Status::failed_precondition(format!("{alias}: {why}"))),
+            None => Ok(answer),
+        }
     }
 
     /// Notes that the stream brought a report.

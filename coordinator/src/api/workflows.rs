@@ -26,7 +26,7 @@ use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     wire::{
         self, SchemaChangeMethod as Method, WorkflowAction as Action,
-        WorkflowCheckResult as Checked, lost_request::What, start_workflow_request,
+        WorkflowCheckResult as Checked, session_question::What, start_workflow_request,
         workflows_server,
     },
     workflow::{DUPLICATE_MARK, Kind, Phase, Workflow},
@@ -38,7 +38,6 @@ use super::{
     definitions::{self, Change},
     error,
     large_vschemas::ahead,
-    lost::ask,
     require_leader,
     routers::Routers,
     streams::Streams,
@@ -202,7 +201,7 @@ impl Workflows {
                 continue;
             }
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
-            let mut checked = match ask(&self.streams, &primary, String::new(), what).await {
+            let mut checked = match self.streams.ask(&primary, what).await {
                 Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
                     // So that the start of a workflow is tried, and refused. Otherwise MySQL would block writes.
                     method: Method::Online.into(),
@@ -244,7 +243,7 @@ impl Workflows {
         } in questions
         {
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
-            let answer = ask(&self.streams, &primary, String::new(), what).await?;
+            let answer = self.streams.ask(&primary, what).await?;
             let is_target = new.as_move().is_some_and(|it| it.to == set);
             both[usize::from(is_target)] = answer.workflow_check.unwrap_or_default();
         }

@@ -137,7 +137,7 @@ impl Client {
             let message = wire::AgentMessage {
                 cluster_id: String::new(),
                 report: Some(report().into()),
-                lost_answer: None,
+                ..Default::default()
             };
             sender.send(message).await.unwrap();
             let stream = ReceiverStream::new(receiver);

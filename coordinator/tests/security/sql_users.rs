@@ -163,6 +163,9 @@ async fn a_router_gets_no_more_than_its_user_and_a_viewer_no_name() {
             assert!(refused.contains(refusal), "{user}: {refused}");
         }
     }
+    let drop_schemas = What::DropSchemas(Default::default());
+    let refused = router.ask("root", drop_schemas).await;
+    assert!(refused.contains("cannot ask for this"), "{refused}");
     for (user, is_administrator) in [("tenant", false), ("root", true)] {
         let (_, relayed) = tokio::join!(router.ask(user, What::List(Default::default())), async {
             let router_order::What::Question(relayed) = other.next().await else {

@@ -38,7 +38,7 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
     let message = wire::AgentMessage {
         cluster_id: String::new(),
         report: Some(first_report(REPLICA_SET).into()),
-        lost_answer: None,
+        ..Default::default()
     };
     let mut uplink = AgentUplinkClient::new(agent.channel(member));
     // The stream stays open until there is an answer.

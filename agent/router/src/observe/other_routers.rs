@@ -68,16 +68,7 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             process.choose_as_victim(Duration::from_millis(victim.time_ms));
         }),
         // These are not about sessions.
-        None
-        | Some(
-            What::AlterVschema(_)
-            | What::ChangeKeyspace(_)
-            | What::Inspect(_)
-            | What::Check(_)
-            | What::Workflow(_)
-            | What::FindDeadlocks(_)
-            | What::TablesChanged(_),
-        ) => SessionAnswer::default(),
+        _ => SessionAnswer::default(),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use prost::bytes::Bytes;
-use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle};
+use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle, time::timeout};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response};
 use vt_proto::{

@@ -11,25 +11,29 @@ use vt_proto::{
     routing::RoutingSnapshot,
     topology::Endpoint,
 };
-use vt_router::topology::Topology;
+use vt_router::{elsewhere::Questions, topology::Topology};
 use vt_tls::live::Live;
 
 use crate::{
     config::Config,
-    mysqld::{Layout, lost::shelf::serve_lost, prepared, purge::Purger},
+    mysqld::Layout,
     recovery::Recovery,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
     uplink::{
+        RequestHandler,
         desired::Arrival,
         report::{TaskLine, Uplink},
-        sessions::Leader,
+        router_link::{Leader, RouterLink},
     },
 };
 
+/// A running supervisor, where it receives desired states, and the cluster id that it has stored.
+pub(super) type Supervised = (Handle, watch::Sender<Option<Arrival>>, String);
+
 /// What this agent's lines to the coordinators have in common.
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct Connections {
     /// In the order in which this agent tries them.
     pub coordinators: Vec<Endpoint>,
     /// None: plaintext.
@@ -43,7 +47,7 @@ pub(super) struct Line {
     pub tasks: TaskLine,
 }
 
-impl Line {
+impl Connections {
     pub(super) fn new(config: &Config, tls: Option<Live>) -> Self {
         let mut coordinators = config.coordinators.clone();
         coordinators.shuffle(&mut rand::rng());
@@ -69,41 +73,60 @@ impl Line {
     pub(super) fn start_tablet(
         &self,
         (config, config_path): (&Config, &Path),
-        (handle, arrivals): (&Handle, &watch::Sender<Option<Arrival>>),
+        handle: &Handle,
         (topology, news): (&Topology, &watch::Sender<Arc<RoutingSnapshot>>),
         (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
     ) -> anyhow::Result<()> {
-        tasks.spawn(self.uplink(config, handle, arrivals).run(cancel.clone()));
         let workflows = self.workflows((config, config_path), handle, news)?;
         tasks.spawn(workflows.run(cancel.clone()));
         tasks.spawn(self.recovery(config, handle, topology)?.run(cancel.clone()));
         Ok(())
     }
 
+    /// Starts the streams that carry requests: the tablet's, if there is one, and the routers'.
+    pub(super) fn start_streams(
+        &self,
+        supervised: Option<&Supervised>,
+        (router, questions): (String, Questions),
+        requests: Arc<dyn RequestHandler>,
+        (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
+    ) {
+        // A tablet has a connection to the leader already.
+        let leader = match supervised {
+            Some(tablet) => {
+                tasks.spawn(self.uplink(tablet, requests.clone()).run(cancel.clone()));
+                Leader::Shared(self.leader.subscribe())
+            }
+            None => Leader::Sought {
+                coordinators: self.coordinators.clone(),
+                tls: self.tls.clone(),
+            },
+        };
+        let link = RouterLink {
+            router,
+            cluster_id: self.cluster_id.subscribe(),
+            questions,
+            requests,
+        };
+        tasks.spawn(link.run(leader, cancel.clone()));
+    }
+
     fn uplink(
         &self,
-        config: &Config,
-        handle: &Handle,
-        arrivals: &watch::Sender<Option<Arrival>>,
+        (handle, arrivals, _): &Supervised,
+        requests: Arc<dyn RequestHandler>,
     ) -> Uplink {
-        let (line, layout) = (self.clone(), Layout::new(&config.data_dir, None));
-        let purger = Purger {
-            socket: layout.socket(),
-            credentials: config.credentials.clone(),
-            orders: self.tasks.orders.subscribe(),
-        };
-        let questions = purger.serve(serve_lost(layout.lost_dir()));
-        let questions = prepared::serve(questions, layout.socket(), config.credentials.clone());
+        let shared = self.clone();
         Uplink {
-            coordinators: line.coordinators,
-            tls: self.tls.clone(),
+            coordinators: shared.coordinators,
+            tls: shared.tls,
             reports: handle.reports.clone(),
             arrivals: arrivals.clone(),
-            cluster_id: line.cluster_id,
-            connected: line.connected,
-            leader: line.leader,
-            tasks: line.tasks,
-            questions: workflows::serve_checks(questions, workflows::own_server(config)),
+            cluster_id: shared.cluster_id,
+            connected: shared.connected,
+            leader: shared.leader,
+            tasks: shared.tasks,
+            requests,
         }
     }
 
@@ -148,16 +171,5 @@ impl Line {
             config_path: std::path::absolute(path)?,
             orders: self.tasks.orders.subscribe(),
         }))
-    }
-
-    /// A tablet has a connection to the leader already.
-    pub(super) fn way_to_leader(&self, config: &Config) -> Leader {
-        match config.tablet {
-            Some(_) => Leader::Shared(self.leader.subscribe()),
-            None => Leader::Sought {
-                coordinators: self.coordinators.clone(),
-                tls: self.tls.clone(),
-            },
-        }
     }
 }

@@ -44,7 +44,7 @@ fn to_check(config: &Config, routing: &RoutingSnapshot) -> Vec<String> {
 }
 
 /// Publishes the names that do not resolve in time. It never returns.
-pub(super) async fn check(config: Config, topology: Topology, found: watch::Sender<Vec<String>>) {
+pub async fn check(config: Config, topology: Topology, found: watch::Sender<Vec<String>>) {
     sleep(FIRST_PAUSE).await;
     loop {
         let failure = |name: String| async move {

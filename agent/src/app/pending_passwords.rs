@@ -1,4 +1,4 @@
-//! Tells the doctor and the playbooks how this host's connections and passwords stand.
+//! The metric that shows whether a change of the credentials file has reached this agent and its mysqld.
 
 use std::fmt;
 
@@ -7,23 +7,8 @@ use prometheus_client::{
     metrics::MetricType,
     registry::Registry,
 };
-use vt_proto::wire::SecurityFacts;
 
 use crate::{config::Config, mysqld::passwords};
-
-/// A cluster on loopback has no connection between hosts, and no host to keep a secret from.
-pub(super) fn facts(config: &Config) -> SecurityFacts {
-    let file = config.credentials.file();
-    let is_shared = !config.http_listen.ip().is_loopback();
-    let mut router = config.router.iter();
-    SecurityFacts {
-        servers_unverified: is_shared && config.server_ca().is_none(),
-        tls_optional: router.any(|it| !it.is_tls_required && !it.listen.ip().is_loopback()),
-        surplus_passwords: is_shared && file.has_surplus,
-        changing_passwords: file.is_changing(),
-        password_print: file.app_print(),
-    }
-}
 
 #[derive(Debug)]
 struct Pending(Config);

@@ -1,37 +1,36 @@
-//! Carries session requests between this router and all others, through the leading coordinator. The leader's own
-//! diagnostic requests arrive on the same stream, even at an agent without a router.
-//!
-//! It knows nothing of sessions: the router answers the requests.
+//! The stream that every agent opens to the leader for requests. It carries this router's requests to the leader and
+//! to other routers, and passes theirs to the handler, even at an agent without a router.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{sleep, timeout},
+    task::JoinSet,
+    time::sleep,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, transport::Channel};
 use vt_proto::{
+    requests::WaitingCallers,
     topology::Endpoint,
     wire::{
-        Inspect, Inspection, RouterMessage, SessionAnswer, SessionAnswers, SessionQuestion,
-        router_link_client::RouterLinkClient, router_message, router_order, session_question::What,
+        RouterMessage, SessionAnswers, SessionQuestion, router_link_client::RouterLinkClient,
+        router_message, router_order,
     },
 };
-use vt_router::elsewhere::{Checker, Question, Questions};
+use vt_router::elsewhere::{Question, Questions};
 use vt_tls::live::Live;
 
 use super::{
-    leader::{Search, dial},
+    RequestHandler, Stream,
+    leader::{Search, dial, open},
     routing::MESSAGE_LENGTH_MAX,
 };
 
 /// Messages on their way into the stream: more than this means that nobody reads, and the line is given up.
 const OUTBOX_MAX: usize = 64;
-/// An answer to the opening of the stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// On a line of its own, a leader that is gone without a word is noticed after twice this.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Until a stream that ended is opened again over the same connection.
@@ -39,9 +38,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The leader ends the stream at a message of more than 4 MiB.
 const QUESTION_BYTES_MAX: usize = 3 << 20;
-
-/// Questions of the leader that are worked on. A disk that hangs keeps no more threads than these.
-const INSPECTIONS_MAX: usize = 4;
+/// Requests of this router that wait for an answer. A working leader refuses them long before.
+const WAITING_MAX: usize = 4_096;
 
 /// How the leader is reached.
 pub enum Leader {
@@ -55,22 +53,15 @@ pub enum Leader {
 }
 
 /// The line of one router.
-pub struct SessionLink<A> {
+pub struct RouterLink {
     /// By what name others are told of this router.
     pub router: String,
     pub cluster_id: watch::Receiver<String>,
     pub questions: Questions,
-    /// What this router says to the question of another. None: this agent has no router.
-    pub answer: Option<A>,
-    /// What this agent says to the leader. It may block.
-    pub inspect: Inspector,
-    /// None: this agent has no router.
-    pub checker: Option<Checker>,
+    pub requests: Arc<dyn RequestHandler>,
 }
 
-pub type Inspector = Arc<dyn Fn(&Inspect) -> Inspection + Send + Sync>;
-
-impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
+impl RouterLink {
     /// Keeps the line up until cancelled.
     pub async fn run(mut self, leader: Leader, cancel: CancellationToken) {
         tokio::select! {
@@ -94,7 +85,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                 return;
             };
             if let Some(found) = found {
-                let ended = self.line(found, || {}).await;
+                let ended = self.run_stream(found, || {}).await;
                 tracing::debug!(%ended, "the stream to the other routers ended");
             }
             sleep(PAUSE).await;
@@ -106,7 +97,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         loop {
             let member = search.next().await;
             let ended = match dial(&member, tls.as_ref(), KEEPALIVE).await {
-                Ok(channel) => self.line(channel, || search.succeeded(&member)).await,
+                Ok(channel) => self.run_stream(channel, || search.succeeded(&member)).await,
                 Err(status) => status,
             };
             tracing::debug!(member = %member.host, port = member.port, %ended, "the stream to the other routers ended");
@@ -115,7 +106,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
     }
 
     /// One stream, from its opening to its end.
-    async fn line(&mut self, channel: Channel, opened: impl FnOnce()) -> Status {
+    async fn run_stream(&mut self, channel: Channel, opened: impl FnOnce()) -> Status {
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
         let hello = router_message::What::Router(self.router.clone());
         if let Err(status) = self.send(&outbox, hello) {
@@ -124,21 +115,28 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
         let mut client =
             RouterLinkClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.join(ReceiverStream::new(stream));
-        let mut orders = match timeout(OPEN_TIMEOUT, opening).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return status,
-            Err(_) => return Status::deadline_exceeded("timed out opening the stream"),
+        let mut orders = match open("the stream", opening).await {
+            Ok(orders) => orders,
+            Err(status) => return status,
         };
         opened();
         self.questions.is_connected.send_replace(true);
-        let mut asked = Asked::default();
+        let mut pending = PendingRequests::new();
+        let mut answering = JoinSet::new();
         let ended = loop {
             let sent = tokio::select! {
+                Some(answered) = answering.join_next() => match answered {
+                    Ok(Some(answer)) => self.send(&outbox, router_message::What::Answer(answer)),
+                    _ => Ok(()),
+                },
                 order = orders.message() => match order {
                     Ok(Some(order)) => match order.what {
-                        Some(router_order::What::Question(question)) => self.answer(&outbox, &question),
+                        Some(router_order::What::Question(request)) => {
+                            answering.spawn(self.requests.clone().answer(request, Stream::Routers));
+                            Ok(())
+                        }
                         Some(router_order::What::Answers(answers)) => {
-                            asked.answered(answers);
+                            pending.answered(answers);
                             Ok(())
                         }
                         // Of a newer coordinator.
@@ -148,7 +146,7 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                     Err(status) => Err(status),
                 },
                 Some(question) = self.questions.questions.recv() => match refuse_if_too_large(question) {
-                    Some(question) => self.send(&outbox, router_message::What::Question(asked.ask(question))),
+                    Some(question) => self.send(&outbox, router_message::What::Question(pending.add(question))),
                     None => Ok(()),
                 }
             };
@@ -156,55 +154,9 @@ impl<A: Fn(&SessionQuestion) -> SessionAnswer + Send> SessionLink<A> {
                 break status;
             }
         };
+        answering.detach_all();
         self.questions.is_connected.send_replace(false);
         ended
-    }
-
-    fn answer(
-        &self,
-        outbox: &mpsc::Sender<RouterMessage>,
-        question: &SessionQuestion,
-    ) -> Result<(), Status> {
-        let id = question.id;
-        if let (Some(What::Check(check)), Some(checker)) = (&question.what, &self.checker) {
-            let (checked, outbox) = (checker.clone().check(check.clone()), outbox.clone());
-            let cluster_id = self.cluster_id.borrow().clone();
-            tokio::spawn(async move {
-                let answer = SessionAnswer {
-                    id,
-                    verdict: checked.await,
-                    knows_workflows: true,
-                    ..SessionAnswer::default()
-                };
-                let what = Some(router_message::What::Answer(answer));
-                drop(outbox.try_send(RouterMessage { cluster_id, what }));
-            });
-            return Ok(());
-        }
-        let Some(What::Inspect(wanted)) = &question.what else {
-            let answer = self.answer.as_ref().map(|answer| answer(question));
-            let answer = SessionAnswer {
-                id,
-                knows_workflows: true,
-                ..answer.unwrap_or_default()
-            };
-            return self.send(outbox, router_message::What::Answer(answer));
-        };
-        // Each one under way holds a clone. Without an answer the leader calls this agent silent.
-        if Arc::strong_count(&self.inspect) <= INSPECTIONS_MAX {
-            let (inspect, outbox, wanted) = (self.inspect.clone(), outbox.clone(), wanted.clone());
-            let cluster_id = self.cluster_id.borrow().clone();
-            tokio::task::spawn_blocking(move || {
-                let answer = SessionAnswer {
-                    id,
-                    inspection: Some(Box::new(inspect(&wanted))),
-                    ..SessionAnswer::default()
-                };
-                let what = Some(router_message::What::Answer(answer));
-                drop(outbox.try_send(RouterMessage { cluster_id, what }));
-            });
-        }
-        Ok(())
     }
 
     fn send(
@@ -239,26 +191,23 @@ fn refuse_if_too_large(question: Question) -> Option<Question> {
     None
 }
 
-/// What was asked over one stream. Who waits gives up in time, so that it stays small.
-#[derive(Debug, Default)]
-struct Asked {
-    newest: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<SessionAnswers>>,
-}
+/// This router's requests on one stream that wait for their answers.
+struct PendingRequests(WaitingCallers<oneshot::Sender<SessionAnswers>>);
 
-impl Asked {
-    fn ask(&mut self, question: Question) -> SessionQuestion {
-        self.newest += 1;
-        self.waiting.retain(|_, waiter| !waiter.is_closed());
-        self.waiting.insert(self.newest, question.answers);
+impl PendingRequests {
+    fn new() -> Self {
+        Self(WaitingCallers::new(WAITING_MAX, oneshot::Sender::is_closed))
+    }
+
+    fn add(&mut self, question: Question) -> SessionQuestion {
         SessionQuestion {
-            id: self.newest,
+            id: self.0.add(question.answers),
             ..question.question
         }
     }
 
     fn answered(&mut self, answers: SessionAnswers) {
-        if let Some(waiter) = self.waiting.remove(&answers.id) {
+        if let Some(waiter) = self.0.take(answers.id) {
             // Who asked may have given up.
             let _ = waiter.send(answers);
         }
@@ -294,8 +243,8 @@ mod tests {
 
         line.is_connected.send_replace(true);
         assert_eq!(ask().await, Err(Unasked::Late));
-        let mut asked = Asked::default();
-        let late = asked.ask(line.questions.recv().await.unwrap());
+        let mut pending = PendingRequests::new();
+        let late = pending.add(line.questions.recv().await.unwrap());
 
         let answers = |id| SessionAnswers {
             id,
@@ -303,10 +252,10 @@ mod tests {
             ..SessionAnswers::default()
         };
         let (answered, ()) = tokio::join!(ask(), async {
-            let question = asked.ask(line.questions.recv().await.unwrap());
-            assert_eq!(asked.waiting.len(), 1, "who gave up waits no more");
-            asked.answered(answers(late.id));
-            asked.answered(answers(question.id));
+            let question = pending.add(line.questions.recv().await.unwrap());
+            assert!(pending.0.take(late.id).is_none(), "its caller gave up");
+            pending.answered(answers(late.id));
+            pending.answered(answers(question.id));
         });
         assert_eq!(answered.unwrap().silent, ["zone1-102"]);
 

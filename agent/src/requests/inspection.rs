@@ -11,26 +11,31 @@ use std::{
 
 use prometheus_client::registry::Registry;
 use sysinfo::{MemoryRefreshKind, RefreshKind, System};
-use tokio::{runtime::Handle, sync::watch, time::timeout};
+use tokio::{
+    runtime::Handle,
+    sync::{Semaphore, watch},
+    task::spawn_blocking,
+    time::timeout,
+};
 use vt_process::number_after;
 use vt_proto::{
     log_tail::BYTES_MAX,
     wire::{
         HostFacts, Inspect, Inspection, LockWait, LogFile, MysqldSettings, ProcessFacts,
-        SessionAnswer, SessionQuestion, TableSizes,
+        SecurityFacts, TableSizes,
     },
 };
-use vt_router::{RouterHandle, elsewhere::Questions, observe::activity::Watcher, users};
+use vt_router::{RouterHandle, observe::activity::Watcher, users};
 use vt_tls::live::Live;
 
-use super::{Line, names, security};
 use crate::{
     config::{Config, Secret},
     guard, logging, metrics,
     mysqld::{Layout, lock_waits, my_cnf::include_text, safe_settings, table_sizes},
     row_check::RowChecker,
-    uplink::sessions::SessionLink,
 };
+
+pub mod host_names;
 
 const UNITS: [&str; 3] = [
     "vt-agent.service",
@@ -40,16 +45,19 @@ const UNITS: [&str; 3] = [
 
 /// The leader waits a second for the whole answer.
 const QUERY_LIMIT: Duration = Duration::from_millis(500);
+/// Inspections in progress. A disk that hangs keeps no more threads than these.
+const INSPECTIONS_MAX: usize = 4;
 
 /// What other parts of the agent have found wrong.
-pub(super) struct Problems {
+pub struct Problems {
     pub unresolved_names: watch::Receiver<Vec<String>>,
     /// None without a tablet.
     pub accounts: Option<watch::Receiver<String>>,
     pub rows: Option<Arc<RowChecker>>,
 }
 
-pub(super) struct Inspector {
+pub struct Inspector {
+    places: Semaphore,
     config: Config,
     problems: Problems,
     router: Option<Watcher>,
@@ -65,7 +73,7 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) fn new(
+    pub fn new(
         (config, config_path): (&Config, &Path),
         router: Option<&RouterHandle>,
         certificate: Option<&Live>,
@@ -86,6 +94,7 @@ impl Inspector {
             (address, layout.socket(), config.credentials.admin.clone())
         });
         Ok(Self {
+            places: Semaphore::new(INSPECTIONS_MAX),
             config: config.clone(),
             problems,
             mysqld,
@@ -98,22 +107,12 @@ impl Inspector {
         })
     }
 
-    /// The agent's line to the leader and, through it, to all routers.
-    pub(super) fn into_link(
-        self,
-        name: String,
-        line: &Line,
-        questions: Questions,
-        router: Option<&RouterHandle>,
-    ) -> SessionLink<impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<>> {
-        SessionLink {
-            router: name,
-            cluster_id: line.cluster_id.subscribe(),
-            questions,
-            answer: router.map(RouterHandle::answering),
-            checker: router.map(RouterHandle::checker),
-            inspect: Arc::new(move |wanted| self.inspect(wanted)),
-        }
+    /// None if too many inspections are in progress.
+    pub(super) async fn answer(self: &Arc<Self>, wanted: &Inspect) -> Option<Box<Inspection>> {
+        let _place = self.places.try_acquire().ok()?;
+        let (this, wanted) = (Arc::clone(self), wanted.clone());
+        let inspecting = spawn_blocking(move || Box::new(this.inspect(&wanted)));
+        inspecting.await.ok()
     }
 
     fn inspect(&self, wanted: &Inspect) -> Inspection {
@@ -135,14 +134,7 @@ impl Inspector {
         let own = wanted.table_sizes.iter().filter(|it| it.tablet == alias);
         let schemas = Vec::from_iter(own.map(|it| it.schema.as_str()));
         let (_, socket, password) = self.mysqld.as_ref().filter(|_| !schemas.is_empty())?;
-        let asking = async {
-            timeout(
-                QUERY_LIMIT,
-                table_sizes::find(socket, password.expose(), &schemas),
-            )
-            .await
-        };
-        let tables = Handle::current().block_on(asking).ok()?.ok()?;
+        let tables = query(table_sizes::find(socket, password.expose(), &schemas))?;
         Some(TableSizes { tables })
     }
 
@@ -152,9 +144,7 @@ impl Inspector {
             .mysqld
             .as_ref()
             .filter(|_| wanted.rows_max > 0 || wanted.waiting_ms > 0)?;
-        let asking =
-            async { timeout(QUERY_LIMIT, lock_waits::find(socket, password.expose())).await };
-        let pairs = Handle::current().block_on(asking).ok()?.ok()?;
+        let pairs = query(lock_waits::find(socket, password.expose()))?;
         let wait = |(waiter, holder)| LockWait {
             server: server.clone(),
             waiter,
@@ -166,14 +156,7 @@ impl Inspector {
     fn mysqld_settings(&self) -> Option<MysqldSettings> {
         let include = include_text(self.config.tablet.as_ref()?.1.include.as_deref());
         let (_, socket, password) = self.mysqld.as_ref()?;
-        let asking = async {
-            timeout(
-                QUERY_LIMIT,
-                safe_settings::find(socket, password.expose(), &include),
-            )
-            .await
-        };
-        Handle::current().block_on(asking).ok()?.ok()
+        query(safe_settings::find(socket, password.expose(), &include))
     }
 
     fn host(&self) -> HostFacts {
@@ -194,7 +177,7 @@ impl Inspector {
         let cell = self.config.router.as_ref().and_then(|it| it.cell.as_ref());
         let accounts = self.problems.accounts.as_ref();
         let mut facts = HostFacts {
-            http_url: names::http_url(&self.config).unwrap_or_default(),
+            http_url: host_names::http_url(&self.config).unwrap_or_default(),
             cell: cell.map(ToString::to_string).unwrap_or_default(),
             unresolved_names: self.problems.unresolved_names.borrow().clone(),
             account_problem: accounts.map(|it| it.borrow().clone()).unwrap_or_default(),
@@ -211,7 +194,7 @@ impl Inspector {
                 .map(String::from)
                 .collect(),
             mysqld_settings: self.mysqld_settings(),
-            security: Some(security::facts(&self.config)),
+            security: Some(security_facts(&self.config)),
             unix_ms: 0,
         };
         facts
@@ -237,6 +220,26 @@ impl Inspector {
             text,
         };
         own.into_iter().chain(files).map(log).collect()
+    }
+}
+
+/// Blocks. None if mysqld fails or does not answer in time.
+fn query<T, E>(asking: impl Future<Output = Result<T, E>>) -> Option<T> {
+    let limited = async { timeout(QUERY_LIMIT, asking).await };
+    Handle::current().block_on(limited).ok()?.ok()
+}
+
+/// A cluster on loopback has no connection between hosts, and no host to keep a secret from.
+fn security_facts(config: &Config) -> SecurityFacts {
+    let file = config.credentials.file();
+    let is_shared = !config.http_listen.ip().is_loopback();
+    let mut router = config.router.iter();
+    SecurityFacts {
+        servers_unverified: is_shared && config.server_ca().is_none(),
+        tls_optional: router.any(|it| !it.is_tls_required && !it.listen.ip().is_loopback()),
+        surplus_passwords: is_shared && file.has_surplus,
+        changing_passwords: file.is_changing(),
+        password_print: file.app_print(),
     }
 }
 

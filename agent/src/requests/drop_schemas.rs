@@ -2,59 +2,54 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use tokio::{
-    sync::{mpsc, watch},
-    time::Instant,
-};
+use tokio::{sync::watch, time::Instant};
 use vt_proto::{
     desired::Goal,
     ids::KeyspaceName,
     keyrange::is_schema_of,
-    wire::{DroppedSchemas, LostAnswer, lost_request::What},
+    wire::{DropSchemas, DroppedSchemas},
 };
 
-use super::{
-    APP_USER,
-    admin_conn::{AdminConn, AdminError, CONNECT_TIMEOUT},
-    lost::shelf::Question,
+use super::queue::Queue;
+use crate::{
+    config::Credentials,
+    mysqld::{
+        APP_USER,
+        admin_conn::{AdminConn, AdminError, CONNECT_TIMEOUT},
+    },
+    uplink::desired::Arrival,
 };
-use crate::{config::Credentials, uplink::desired::Arrival};
 
-const QUESTIONS_MAX: usize = 2;
 /// No further DROP begins after the first time, and one may take the second. The coordinator waits 8 s for the answer.
 const TURN: Duration = Duration::from_secs(2);
 const DROP_LIMIT: Duration = Duration::from_secs(4);
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-pub struct Purger {
-    pub socket: PathBuf,
-    pub credentials: Credentials,
-    pub orders: watch::Receiver<Option<Arrival>>,
+pub struct SchemaDropper {
+    socket: PathBuf,
+    credentials: Credentials,
+    orders: watch::Receiver<Option<Arrival>>,
+    queue: Queue,
 }
 
-impl Purger {
-    /// Answers these requests, and hands all others on.
-    pub fn serve(self, others: mpsc::Sender<Question>) -> mpsc::Sender<Question> {
-        let (sender, mut questions) = mpsc::channel::<Question>(QUESTIONS_MAX);
-        tokio::spawn(async move {
-            while let Some((request, waiter)) = questions.recv().await {
-                let Some(What::DropSchemas(wanted)) = &request.what else {
-                    // A full queue drops the waiter, which is an answer too.
-                    let _ = others.try_send((request, waiter));
-                    continue;
-                };
-                let outcome = self.drop_schemas(&wanted.keyspace).await;
-                // Who asked may have gone.
-                let _ = waiter.send(LostAnswer {
-                    id: request.id,
-                    error: outcome.as_ref().err().map(ToString::to_string),
-                    dropped_schemas: outcome.ok(),
-                    ..LostAnswer::default()
-                });
-            }
-        });
-        sender
+impl SchemaDropper {
+    pub fn new(
+        socket: PathBuf,
+        credentials: Credentials,
+        orders: watch::Receiver<Option<Arrival>>,
+    ) -> Self {
+        Self {
+            socket,
+            credentials,
+            orders,
+            queue: Queue::for_operator(),
+        }
+    }
+
+    pub async fn drop_all(&self, request: &DropSchemas) -> Result<DroppedSchemas, String> {
+        let dropping = Box::pin(self.drop_schemas(&request.keyspace));
+        self.queue.run(dropping).await
     }
 
     /// The deletion may not have arrived here yet, or somebody may have created the keyspace again.

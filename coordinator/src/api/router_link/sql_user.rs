@@ -22,7 +22,6 @@ use vt_proto::{
 };
 use vt_tls::listen::Peer;
 
-use super::{ANSWER_TIME_MAX, Routers, TAKE_TIME_MAX, gather, gather_within};
 use crate::{
     api::{
         caller::{Call, Subject as _},
@@ -30,6 +29,8 @@ use crate::{
         error,
         guard::audited,
         large_vschemas::{ahead, with_id},
+        outgoing::TAKE_TIME_MAX,
+        routers::{ANSWER_TIME_MAX, Routers},
         workflows::Workflows,
         write::{CONFLICTS_MAX, write},
     },
@@ -37,7 +38,7 @@ use crate::{
 };
 
 /// One router.
-pub(super) struct Asker {
+pub(super) struct SqlUserRequests {
     pub node: Handle,
     pub routers: Arc<Routers>,
     pub workflows: Workflows,
@@ -81,11 +82,13 @@ fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
     })
 }
 
-impl Asker {
+impl SqlUserRequests {
     pub(super) async fn answer(&self, question: SessionQuestion) -> Result<SessionAnswers, Status> {
         let what = match question.what {
             // It only empties caches, and needs no user.
-            Some(What::TablesChanged(_)) => return Ok(self.relay(question).await),
+            Some(What::TablesChanged(_)) => {
+                return Ok(self.routers.relay(self.link, question).await);
+            }
             Some(what) => what,
             // A newer router's, which has to find that nothing was done.
             None => return Ok(SessionAnswers::default()),
@@ -135,7 +138,7 @@ impl Asker {
                     is_administrator: is_administrator && user.is_administrator(),
                     what: Some(what),
                 };
-                Ok(self.relay(question).await)
+                Ok(self.routers.relay(self.link, question).await)
             }
         }
     }
@@ -162,22 +165,14 @@ impl Asker {
 
     /// Routers of earlier releases answer this too.
     async fn ask_for_file_users(&self) -> Result<Vec<String>, Status> {
-        let question = SessionQuestion {
-            what: Some(What::Inspect(Inspect::default())),
-            ..SessionQuestion::default()
-        };
-        let asked = self.routers.send(question, |link, _| link == self.link);
-        let answer = gather_within(asked, TAKE_TIME_MAX).await.answers.pop();
-        match answer.and_then(|it| it.answer?.inspection) {
+        let what = What::Inspect(Inspect::default());
+        let answer = self.routers.ask_one(self.link, what, TAKE_TIME_MAX).await;
+        match answer.and_then(|it| it.inspection) {
             Some(inspection) => Ok(inspection.file_users),
             None => Err(Status::unavailable(
                 "this router did not tell the coordinator who is in its users file: try again, or upgrade its agent",
             )),
         }
-    }
-
-    async fn relay(&self, question: SessionQuestion) -> SessionAnswers {
-        gather(self.routers.ask_others(self.link, question)).await
     }
 
     async fn alter_vschema(&self, change: AlterVschema, user: UserName) -> Result<(), Status> {

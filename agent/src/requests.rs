@@ -1,0 +1,148 @@
+//! Answers the leader's requests, whichever stream brings them. `Dispatcher::dispatch` has one arm for each kind.
+//!
+//! Each request runs in a task of its own, so a handler that can be slow limits how many it accepts.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use vt_proto::wire::{SessionAnswer, SessionQuestion, session_question::What};
+use vt_router::{RouterHandle, elsewhere::Checker};
+
+use self::{
+    drop_schemas::SchemaDropper, inspection::Inspector, lost::LostFiles,
+    prepared::PreparedTransactions, workflow_check::WorkflowChecker,
+};
+use crate::{
+    config::Config,
+    mysqld::Layout,
+    tasks::workflows::own_server,
+    uplink::{RequestHandler, Stream, report::TaskLine},
+};
+
+mod drop_schemas;
+pub mod inspection;
+mod lost;
+mod prepared;
+mod queue;
+mod workflow_check;
+
+const UNSUPPORTED: &str = "this agent does not support the request: upgrade it";
+
+pub struct Dispatcher {
+    inspector: Arc<Inspector>,
+    router: Option<RouterHandlers>,
+    tablet: Option<TabletHandlers>,
+}
+
+struct RouterHandlers {
+    sessions: Box<dyn Fn(&SessionQuestion) -> SessionAnswer + Send + Sync>,
+    definitions: Checker,
+}
+
+struct TabletHandlers {
+    lost: LostFiles,
+    prepared: PreparedTransactions,
+    schemas: SchemaDropper,
+    workflows: WorkflowChecker,
+}
+
+impl Dispatcher {
+    pub fn new(
+        config: &Config,
+        inspector: Inspector,
+        router: Option<&RouterHandle>,
+        tasks: &TaskLine,
+    ) -> Arc<Self> {
+        let (layout, credentials) = (Layout::new(&config.data_dir, None), &config.credentials);
+        let orders = tasks.orders.subscribe();
+        Arc::new(Self {
+            inspector: Arc::new(inspector),
+            router: router.map(|it| RouterHandlers {
+                sessions: Box::new(it.answering()),
+                definitions: it.checker(),
+            }),
+            tablet: config.tablet.is_some().then(|| TabletHandlers {
+                lost: LostFiles::new(layout.lost_dir()),
+                prepared: PreparedTransactions::new(layout.socket(), credentials.clone()),
+                schemas: SchemaDropper::new(layout.socket(), credentials.clone(), orders),
+                workflows: WorkflowChecker::new(own_server(config)),
+            }),
+        })
+    }
+
+    /// None: the request gets no answer, and the leader lists this agent as silent.
+    async fn dispatch(
+        &self,
+        request: &SessionQuestion,
+        stream: Stream,
+    ) -> Result<Option<SessionAnswer>, String> {
+        // The leader relays requests of other routers on the routers' stream, so that one must not reach the data.
+        let tablet = self.tablet.as_ref().filter(|_| stream == Stream::Tablet);
+        let tablet = tablet.ok_or(UNSUPPORTED);
+        let mut answer = SessionAnswer::default();
+        match request.what.as_ref().ok_or(UNSUPPORTED)? {
+            What::List(_)
+            | What::Find(_)
+            | What::End(_)
+            | What::DeadlockVictim(_)
+            | What::TablesChanged(_) => {
+                if let Some(router) = &self.router {
+                    answer = (router.sessions)(request);
+                }
+            }
+            What::Check(it) => {
+                if let Some(router) = &self.router {
+                    answer.verdict = router.definitions.clone().check(it.clone()).await;
+                }
+            }
+            What::Inspect(it) => match self.inspector.answer(it).await {
+                Some(inspection) => answer.inspection = Some(inspection),
+                None => return Ok(None),
+            },
+            What::ReadLost(it) => {
+                (answer.content, answer.total_bytes) = tablet?.lost.read(it).await?;
+            }
+            What::ForgetLost(it) => tablet?.lost.forget(it).await?,
+            What::ListPrepared(_) => answer.prepared = tablet?.prepared.list().await?,
+            What::EndPrepared(it) => tablet?.prepared.end(it).await?,
+            What::CheckWorkflow(it) => {
+                answer.workflow_check = Some(tablet?.workflows.check(it).await?);
+            }
+            What::DropSchemas(it) => {
+                answer.dropped_schemas = Some(tablet?.schemas.drop_all(it).await?);
+            }
+            // The leader carries these out itself.
+            What::AlterVschema(_)
+            | What::ChangeKeyspace(_)
+            | What::Workflow(_)
+            | What::FindDeadlocks(_) => return Err(UNSUPPORTED.to_owned()),
+        }
+        Ok(Some(answer))
+    }
+}
+
+impl RequestHandler for Dispatcher {
+    fn answer(
+        self: Arc<Self>,
+        request: SessionQuestion,
+        stream: Stream,
+    ) -> BoxFuture<'static, Option<SessionAnswer>> {
+        Box::pin(async move {
+            let answer = match Box::pin(self.dispatch(&request, stream)).await {
+                Ok(answer) => answer?,
+                Err(error) => SessionAnswer {
+                    error: Some(error),
+                    ..SessionAnswer::default()
+                },
+            };
+            Some(SessionAnswer {
+                id: request.id,
+                knows_workflows: true,
+                ..answer
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

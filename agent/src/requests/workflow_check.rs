@@ -1,0 +1,39 @@
+//! Checks a workflow against this primary's tables before the leader starts it.
+
+use std::time::Duration;
+
+use vt_backup::Server;
+use vt_proto::wire::{WorkflowCheck, WorkflowCheckResult};
+
+use super::queue::Queue;
+
+/// The coordinator waits a little longer.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
+const CHECKS_MAX: usize = 16;
+
+pub struct WorkflowChecker {
+    server: Server,
+    /// Checks take turns, because they share a schema for their trials.
+    queue: Queue,
+}
+
+impl WorkflowChecker {
+    pub fn new(server: Server) -> Self {
+        let refusal = "too many checks of tables are waiting: try again";
+        let queue = Queue::new(CHECKS_MAX, refusal);
+        Self { server, queue }
+    }
+
+    pub async fn check(&self, request: &WorkflowCheck) -> Result<WorkflowCheckResult, String> {
+        let order = request.order.clone().unwrap_or_default();
+        let checking = self.queue.run(async {
+            if vt_workflow::moves::is_move(&order) {
+                Box::pin(vt_workflow::moves::check(&self.server, &order)).await
+            } else {
+                Box::pin(vt_workflow::check(&self.server, &order)).await
+            }
+        });
+        let checked = tokio::time::timeout(CHECK_TIME_MAX, checking).await;
+        checked.map_err(|_| "checking the tables took too long: try again")?
+    }
+}

@@ -1,0 +1,52 @@
+//! The channel for requests to one agent: callers queue a request, and the task of the agent's stream sends it and
+//! returns the answer. `streams` has one for each tablet, and `routers` one for each agent.
+
+use tokio::sync::{mpsc, oneshot};
+use vt_proto::{
+    requests::WaitingCallers,
+    wire::{SessionAnswer, SessionQuestion},
+};
+
+type Caller = oneshot::Sender<SessionAnswer>;
+/// Boxed, because a channel allocates room for many items at once, and thousands of agents have one each.
+type Call = Box<(SessionQuestion, Caller)>;
+
+/// At most `capacity` requests are queued, and as many wait for their answers.
+pub fn channel(capacity: usize) -> (RequestSender, Requests) {
+    let (sender, queued) = mpsc::channel(capacity);
+    let waiting = WaitingCallers::new(capacity, Caller::is_closed);
+    (RequestSender(sender), Requests { queued, waiting })
+}
+
+pub struct RequestSender(mpsc::Sender<Call>);
+
+impl RequestSender {
+    /// None if the queue is full. The receiver fails when the stream ends; the caller needs a timeout of its own.
+    pub fn send(&self, request: SessionQuestion) -> Option<oneshot::Receiver<SessionAnswer>> {
+        let (caller, answer) = oneshot::channel();
+        self.0.try_send(Box::new((request, caller))).ok()?;
+        Some(answer)
+    }
+}
+
+/// The stream's end of the channel.
+pub struct Requests {
+    queued: mpsc::Receiver<Call>,
+    waiting: WaitingCallers<Caller>,
+}
+
+impl Requests {
+    /// The next request to send, with its id. Cancelling this loses nothing.
+    pub async fn next(&mut self) -> Option<SessionQuestion> {
+        let (request, caller) = *self.queued.recv().await?;
+        let id = self.waiting.add(caller);
+        Some(SessionQuestion { id, ..request })
+    }
+
+    pub fn answered(&mut self, answer: SessionAnswer) {
+        if let Some(caller) = self.waiting.take(answer.id) {
+            // The caller may have timed out.
+            drop(caller.send(answer));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The stream that every agent opens for requests. It sends the leader's requests, and receives the router's own. What a
+//! router asks on behalf of an SQL user is checked and carried out in `sql_user`.
+
+use std::sync::Arc;
+
+use tokio::{
+    sync::{Semaphore, watch},
+    time::timeout,
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status, Streaming};
+use tracing::debug;
+use vt_proto::wire::{
+    RouterMessage, RouterOrder, SessionAnswers, SessionQuestion, router_link_server::RouterLink,
+    router_message, router_order, session_question::What,
+};
+use vt_tls::listen::Peer;
+
+use super::{
+    deadlocks::Search,
+    leadership::Leadership,
+    outgoing::{Item, Messages, Outgoing, TAKE_TIME_MAX, spawn_stream},
+    require_cluster, require_leader,
+    routers::Routers,
+    workflows::Workflows,
+};
+use crate::node::{Handle, NodeStatus};
+
+mod sql_user;
+
+use sql_user::SqlUserRequests;
+
+/// Questions of one router that wait for answers.
+const ASKED_MAX: usize = 8;
+/// Requests of one router that the leader works on itself. Each session that waits for a workflow polls it.
+const CHANGES_MAX: usize = 256;
+
+/// The service.
+#[derive(Clone)]
+pub struct Links {
+    pub node: Handle,
+    pub workflows: Workflows,
+    pub routers: Arc<Routers>,
+    pub deadlocks: Search,
+    pub leadership: Leadership,
+    /// Ends all streams.
+    pub stop: CancellationToken,
+}
+
+#[tonic::async_trait]
+impl RouterLink for Links {
+    type JoinStream = Messages<RouterOrder>;
+
+    async fn join(
+        &self,
+        request: Request<Streaming<RouterMessage>>,
+    ) -> Result<Response<Self::JoinStream>, Status> {
+        let status = self.node.status();
+        require_leader(&status.borrow())?;
+        let peer = request.extensions().get::<Peer>().cloned();
+        let peer =
+            peer.ok_or_else(|| Status::unauthenticated("the caller could not be identified"))?;
+        let lost = self.leadership.clone().lost();
+        Ok(spawn_stream(self.stop.clone(), |outgoing| {
+            let link = Link {
+                service: self.clone(),
+                status,
+                incoming: request.into_inner(),
+                outgoing,
+                peer,
+                asked: Arc::new(Semaphore::new(ASKED_MAX)),
+                changes: Arc::new(Semaphore::new(CHANGES_MAX)),
+            };
+            async {
+                tokio::select! {
+                    end = Box::pin(link.run()) => end,
+                    end = lost => end,
+                }
+            }
+        }))
+    }
+}
+
+/// One router's stream.
+struct Link {
+    service: Links,
+    status: watch::Receiver<NodeStatus>,
+    incoming: Streaming<RouterMessage>,
+    outgoing: Outgoing<RouterOrder>,
+    peer: Peer,
+    /// Room for this router's questions to other routers, and to the leader.
+    asked: Arc<Semaphore>,
+    changes: Arc<Semaphore>,
+}
+
+impl Link {
+    /// Serves until there is a reason to end.
+    async fn run(mut self) -> Status {
+        let name = match timeout(TAKE_TIME_MAX, self.next()).await {
+            Ok(Ok(router_message::What::Router(name))) => name,
+            Ok(Ok(_)) => {
+                return Status::invalid_argument("a router's first message must be its name");
+            }
+            Ok(Err(end)) => return end,
+            Err(_) => {
+                return Status::deadline_exceeded(
+                    "timed out waiting for the router's first message",
+                );
+            }
+        };
+        debug!(router = %name, "a router has connected");
+        let mut joined = self.service.routers.join(name);
+        let users = Arc::new(SqlUserRequests {
+            node: self.service.node.clone(),
+            routers: self.service.routers.clone(),
+            workflows: self.service.workflows.clone(),
+            peer: self.peer.clone(),
+            link: joined.number,
+            file_users: Default::default(),
+        });
+        loop {
+            tokio::select! {
+                heard = self.next() => match heard {
+                    Ok(router_message::What::Question(question)) => self.handle(&users, question),
+                    Ok(router_message::What::Answer(answer)) => joined.requests.answered(answer),
+                    Ok(router_message::What::Router(_)) => {
+                        return Status::invalid_argument("the router sent its name twice");
+                    }
+                    Err(end) => return end,
+                },
+                Some(question) = joined.requests.next() => {
+                    let order = order(router_order::What::Question(question));
+                    match timeout(TAKE_TIME_MAX, self.outgoing.send(order)).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(_)) => return Status::cancelled("the router has disconnected"),
+                        Err(_) => return Status::deadline_exceeded("timed out sending a request to the router"),
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next message; cancelling it loses nothing.
+    async fn next(&mut self) -> Result<router_message::What, Status> {
+        let message = self.incoming.message().await?;
+        let message =
+            message.ok_or_else(|| Status::cancelled("the router has ended its stream"))?;
+        require_cluster(&self.status.borrow(), &message.cluster_id)?;
+        message
+            .what
+            .ok_or_else(|| Status::invalid_argument("the router sent an empty message"))
+    }
+
+    /// Answers beside the stream.
+    fn handle(&self, users: &Arc<SqlUserRequests>, question: SessionQuestion) {
+        let (id, outgoing) = (question.id, self.outgoing.clone());
+        if let Some(What::FindDeadlocks(_)) = question.what {
+            self.service.deadlocks.start(&self.service.routers);
+            let answers = SessionAnswers {
+                id,
+                ..SessionAnswers::default()
+            };
+            // The router's wait for it has a timeout.
+            drop(outgoing.try_send(order(router_order::What::Answers(answers))));
+            return;
+        }
+        let (room, limit) = match question.what {
+            Some(What::AlterVschema(_) | What::ChangeKeyspace(_) | What::Workflow(_)) => {
+                (&self.changes, CHANGES_MAX)
+            }
+            _ => (&self.asked, ASKED_MAX),
+        };
+        let (room, users) = (Arc::clone(room).try_acquire_owned(), Arc::clone(users));
+        tokio::spawn(async move {
+            let answered = match &room {
+                Ok(_) => Box::pin(users.answer(question)).await,
+                Err(_) => Err(Status::resource_exhausted(format!(
+                    "this router already has {limit} requests in progress"
+                ))),
+            };
+            let answers = answered.unwrap_or_else(|status| SessionAnswers {
+                refused: Some(status.message().to_owned()),
+                ..SessionAnswers::default()
+            });
+            // The router may have gone.
+            let order = order(router_order::What::Answers(SessionAnswers {
+                id,
+                ..answers
+            }));
+            drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
+        });
+    }
+}
+
+fn order(what: router_order::What) -> Item<RouterOrder> {
+    Box::new(Ok(RouterOrder { what: Some(what) }))
+}
