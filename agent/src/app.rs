@@ -47,7 +47,9 @@ use crate::{
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
-    mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures, passwords},
+    mysqld::{
+        APP_USER, Layout, certificates::renew, error_log, passwords, server_metrics::ServerMetrics,
+    },
     requests::{
         Dispatcher,
         inspection::{Inspector, Problems, host_names},
@@ -57,9 +59,9 @@ use crate::{
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
     tasks::{Runner, replay::Archives},
     uplink::{
-        kept::KeptOrder,
         report::TaskLine,
         routing::{Publish, RoutingWatch, load},
+        saved_desired::SavedDesired,
     },
 };
 
@@ -95,11 +97,11 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let shared = Connections::new(&config, live.clone());
 
     // What coordinators have said in this life, for the accounts of users.
-    let news = watch::Sender::new(Arc::default());
+    let snapshots = watch::Sender::new(Arc::default());
     let supervised = start_supervisor(
         &config,
         &config_path,
-        known_users(&config, &news)?,
+        known_users(&config, &snapshots)?,
         shared.tasks.clone(),
         &mut registry,
         &cancel,
@@ -122,19 +124,19 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let rows = row_checker(&config, &shared, handle)?;
     if let Some((handle, _, known)) = &supervised {
         shared.learn_cluster_id(known);
-        shared.start_tablet(own, handle, (&topology, &news), (&cancel, &mut tasks))?;
+        shared.start_tablet(own, handle, (&topology, &snapshots), (&cancel, &mut tasks))?;
     }
     let health = Health::new(handle, router.as_ref(), &shared, &mut registry);
     let parts = (health, handle, rows);
     let problems = start_checks(&config, &topology, parts, &cancel, &mut tasks);
-    let mysqld = mysqld_figures(&config, &mut registry);
+    let mysqld = mysqld_metrics(&config, &mut registry);
     let registry = Arc::new(registry);
     let inspector = Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
     let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
     let link = (name(&config), questions);
     shared.start_streams(supervised.as_ref(), link, requests, (&cancel, &mut tasks));
     // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
-    let publish = RoutingPublisher(topology.clone(), news);
+    let publish = RoutingPublisher(topology.clone(), snapshots);
     let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
     tasks.spawn(routing.run(cancel.clone()));
     let (started, is_started) = watch::channel(false);
@@ -207,10 +209,10 @@ fn row_checker(
     Ok(supervisor.map(|it| RowChecker::new(config, tls, it.reports.clone(), state)))
 }
 
-fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
+fn mysqld_metrics(config: &Config, registry: &mut Registry) -> Option<ServerMetrics> {
     let (_, mysqld) = config.tablet.as_ref()?;
     let layout = Layout::new(&config.data_dir, Some(&mysqld.data_dir));
-    Some(Figures::new(
+    Some(ServerMetrics::new(
         layout,
         config.credentials.admin.clone(),
         registry,
@@ -220,12 +222,12 @@ fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
 /// Whose accounts the supervisor keeps.
 fn known_users(
     config: &Config,
-    news: &watch::Sender<Arc<RoutingSnapshot>>,
+    snapshots: &watch::Sender<Arc<RoutingSnapshot>>,
 ) -> anyhow::Result<KnownUsers> {
     let section = config.router.as_ref();
     let own = section.map(|section| users::load(&section.users_file));
     Ok(KnownUsers {
-        news: news.subscribe(),
+        snapshots: snapshots.subscribe(),
         own: users::known(own.transpose()?.unwrap_or_default()),
     })
 }
@@ -328,7 +330,7 @@ async fn start_supervisor(
         return Ok(None);
     };
     let state = StateFile::open(&config.data_dir)?;
-    let order = KeptOrder::new(&config.data_dir);
+    let order = SavedDesired::new(&config.data_dir);
     let host = Host::open(
         config,
         tablet,

@@ -18,7 +18,7 @@ use vt_proto::{
 };
 use vt_tls::listen::{Incoming, Limits};
 
-use crate::{metrics, mysqld::figures::Figures, uplink::report::Outgoing};
+use crate::{metrics, mysqld::server_metrics::ServerMetrics, uplink::report::Outgoing};
 
 /// Prometheus, a load balancer and some people; handshakes as in other listeners.
 pub const LIMITS: Limits = Limits {
@@ -36,7 +36,7 @@ const DETAILS: &str = "see `vtctl tablet show`";
 pub struct Pages {
     pub registry: Arc<Registry>,
     /// None for a router alone.
-    pub mysqld: Option<Figures>,
+    pub mysqld: Option<ServerMetrics>,
     /// None for a router alone.
     pub reports: Option<watch::Receiver<Option<Arc<Outgoing>>>>,
     /// Whether a leading coordinator listens.

@@ -24,15 +24,15 @@ use crate::{
     mysqld::staged::Install,
     replication::status::Interest,
     state_file::StateFile,
-    uplink::{desired::Arrival, kept::KeptOrder, report::Outgoing},
+    uplink::{desired::Arrival, report::Outgoing, saved_desired::SavedDesired},
 };
 
 use self::{
     host::Host,
-    probes::Beside,
+    log_names::{detail, goal_name, work_name},
+    probes::BackgroundProbes,
     reporter::Reporter,
     starved::Starved,
-    words::{detail, goal_name, work_name},
 };
 
 pub mod host;
@@ -40,17 +40,17 @@ pub mod host;
 mod actions;
 mod admin_pool;
 mod disk;
-mod door;
 mod events;
 mod install;
 mod locks;
+mod log_names;
 mod probes;
-mod refusal;
 mod reporter;
+mod reserved_connections;
+mod startup_error;
 mod starved;
 mod tables;
 pub mod users;
-mod words;
 mod work;
 mod writes;
 
@@ -90,7 +90,7 @@ pub struct Supervisor {
     state: StateFile,
     memory: Memory,
     desired: Option<Desired>,
-    order: KeptOrder,
+    order: SavedDesired,
     /// What an earlier life followed last; gone on with until a coordinator says what is desired.
     recalled: Option<Desired>,
     arrivals: watch::Receiver<Option<Arrival>>,
@@ -118,7 +118,7 @@ impl Supervisor {
         tablet: Tablet,
         host: Host,
         state: StateFile,
-        order: KeptOrder,
+        order: SavedDesired,
         arrivals: watch::Receiver<Option<Arrival>>,
         metrics: SupervisorMetrics,
     ) -> (Self, Handle) {
@@ -379,7 +379,7 @@ impl Supervisor {
         let promised = self.state.state().promised;
         let started = Instant::now();
         tracing::info!(action = action.name(), detail = %detail(&action), "begin");
-        let beside = Beside {
+        let beside = BackgroundProbes {
             probes: self.host.probes.clone(),
             reports: self.reports.clone(),
             arrivals: self.arrivals.clone(),

@@ -26,8 +26,8 @@ use crate::{
     },
     uplink::{
         desired::Arrival,
-        kept::KeptOrder,
         report::{Outgoing, TaskLine},
+        saved_desired::SavedDesired,
     },
 };
 
@@ -120,7 +120,7 @@ impl Runner {
     }
 
     async fn follow_orders(&mut self) {
-        let kept = KeptOrder::named(&self.layout.data_dir, KEPT_FILE);
+        let kept = SavedDesired::named(&self.layout.data_dir, KEPT_FILE);
         let purger = self.purger.clone();
         let purging = Running::start(false, |says| purger.run(says));
         let mut orders = self.line.orders.subscribe();

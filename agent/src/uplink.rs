@@ -13,11 +13,11 @@ use vt_proto::{
 };
 
 pub mod desired;
-pub mod kept;
 pub mod leader;
 pub mod report;
 pub mod router_link;
 pub mod routing;
+pub mod saved_desired;
 
 /// The stream on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +45,11 @@ fn learn(known: &watch::Sender<String>, theirs: &str) -> Kinship {
             true => Kinship::Newer,
             false => kinship(theirs, ours),
         };
-        let is_news = relation == Kinship::Newer;
-        if is_news {
+        let is_newer = relation == Kinship::Newer;
+        if is_newer {
             theirs.clone_into(ours);
         }
-        is_news
+        is_newer
     });
     relation
 }

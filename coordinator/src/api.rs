@@ -46,7 +46,7 @@ mod admission;
 mod coordinators;
 mod large_vschemas;
 mod leadership;
-mod leftovers;
+mod leftover_tables;
 mod lock_graph;
 mod lost;
 mod outgoing;

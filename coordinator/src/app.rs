@@ -31,14 +31,14 @@ use crate::{
         certificates::{Certificates, follow_revocations},
         members::RaftTransport,
     },
-    board::Board,
     config::Config,
     console::Console,
     dial::Dialer,
-    first::{self, Found, introduction},
+    first_start::{self, FoundGroup, introduction},
     http,
     metrics::Metrics,
-    node::{Handle, Node, NodeConfig, Seat},
+    monitor::Monitor,
+    node::{Handle, Node, NodeChannels, NodeConfig},
     raft::transport::Outbox,
     relay::Relay,
     restore::{self, Wanted},
@@ -63,7 +63,7 @@ pub struct App {
     pub metrics: Arc<Metrics>,
     config: Config,
     storage: DiskStorage,
-    seat: Seat,
+    channels: NodeChannels,
     inbox: mpsc::Sender<MemberMessage>,
     incoming: Incoming,
     http_incoming: Incoming,
@@ -82,7 +82,7 @@ impl App {
         let storage =
             spawn_blocking(move || DiskStorage::open_checked(&data_dir, member_id)).await??;
         if let Some(cluster_id) = &storage.identity().cluster_id
-            && !first::is_of(cluster_id, &config.cluster)
+            && !first_start::is_of(cluster_id, &config.cluster)
         {
             bail!(
                 "{} belongs to cluster {cluster_id}, but the setting cluster is {:?}: correct the configuration, or give this member an empty data_dir",
@@ -90,13 +90,13 @@ impl App {
                 config.cluster
             );
         }
-        let (handle, inbox, seat) = Handle::new();
+        let (handle, inbox, channels) = Handle::new();
         Ok(Self {
             handle,
             metrics,
             config,
             storage,
-            seat,
+            channels,
             inbox,
             incoming,
             http_incoming,
@@ -144,7 +144,7 @@ impl App {
         let certificates = Certificates::service(self.handle.clone(), self.tls.clone(), holders);
         let (on_call, _keepers) = OnCall::start(
             self.handle.clone(),
-            Board::new(stores.clone(), self.tls),
+            Monitor::new(stores.clone(), self.tls),
             self.metrics.clone(),
             self.config.http_listen,
         );
@@ -163,7 +163,7 @@ impl App {
             dialer: dialer.clone(),
             wanted,
             storage: self.storage,
-            seat: self.seat,
+            channels: self.channels,
             inbox: self.inbox,
             metrics: self.metrics.clone(),
             answer: None,
@@ -195,7 +195,7 @@ struct Beginning {
     wanted: mpsc::Receiver<Wanted>,
     dialer: Dialer,
     storage: DiskStorage,
-    seat: Seat,
+    channels: NodeChannels,
     /// Where the messages of other members come in.
     inbox: mpsc::Sender<MemberMessage>,
     metrics: Arc<Metrics>,
@@ -212,14 +212,14 @@ impl Beginning {
     ) -> anyhow::Result<()> {
         let bound = self.storage.identity().cluster_id.clone();
         let found = match bound {
-            Some(cluster_id) => Found {
+            Some(cluster_id) => FoundGroup {
                 cluster_id,
                 first: None,
                 contacts: self.me.members.clone(),
             },
             None => loop {
                 tokio::select! {
-                    found = first::find(&self.me, &self.dialer) => break found?,
+                    found = first_start::find(&self.me, &self.dialer) => break found?,
                     Some(wanted) = self.wanted.recv() => if let Some(found) = self.restored(wanted) {
                         break found;
                     },
@@ -241,7 +241,7 @@ impl Beginning {
     }
 
     /// What this member begins with out of a backup; nothing, with an answer that says why, if it does not.
-    fn restored(&mut self, wanted: Wanted) -> Option<Found> {
+    fn restored(&mut self, wanted: Wanted) -> Option<FoundGroup> {
         let state = restore::from_backup(wanted.state, self.alone.clone(), &self.me.cluster);
         match state {
             Ok(state) => {
@@ -251,7 +251,7 @@ impl Beginning {
                     "restoring the topology from a backup"
                 );
                 self.answer = Some(wanted.answer);
-                Some(Found {
+                Some(FoundGroup {
                     cluster_id: state.cluster_id.clone(),
                     first: Some(state),
                     contacts: BTreeMap::new(),
@@ -264,7 +264,7 @@ impl Beginning {
         }
     }
 
-    fn load(mut self, found: Found) -> anyhow::Result<Node> {
+    fn load(mut self, found: FoundGroup) -> anyhow::Result<Node> {
         if let Some(state) = &found.first {
             // Before the directory is bound: after a crash in between, the snapshot names the cluster.
             let stored = Stored::bootstrap(
@@ -285,7 +285,7 @@ impl Beginning {
         };
         let outbox = Outbox::new(self.metrics.clone(), self.dialer, self.inbox);
         let storage = Box::new(self.storage);
-        Node::load(config, storage, self.seat, outbox, self.metrics)
+        Node::load(config, storage, self.channels, outbox, self.metrics)
     }
 }
 

@@ -107,7 +107,7 @@ impl Console {
     }
 
     fn visitor(&self, ticket: &str) -> Visitor {
-        let Some(tls) = &self.api.board.tls else {
+        let Some(tls) = &self.api.monitor.tls else {
             return Visitor::Local;
         };
         let holder = tls.current().holder_of(ticket);
@@ -187,9 +187,9 @@ impl Console {
                 // Of this moment, so that the findings and the tables have the same figures.
                 found: &api.findings(Sight { core, status }, !visitor.sees_all()),
                 sizes: &sizes,
-                history: &api.board.history(),
+                history: &api.monitor.history(),
                 activity: &activity,
-                stock: &|set| api.board.stores.stock(set),
+                stock: &|set| api.monitor.stores.stock(set),
                 visitor,
                 request: &request,
                 request_id,

@@ -27,8 +27,8 @@ use vt_proto::{topology::AuditEvent, wire::MemberMessage};
 use crate::{
     logging,
     metrics::Metrics,
-    news::News,
     raft::transport::Outbox,
+    routing_feed::RoutingFeed,
     storage::{Space, Storage},
 };
 
@@ -40,9 +40,11 @@ mod published;
 
 pub use changes::Changes;
 pub(crate) use clock::now;
-pub use handle::{Handle, MemberStatus, NodeStatus, ReadError, Seat, TransferError, WriteError};
+pub use handle::{
+    Handle, MemberStatus, NodeChannels, NodeStatus, ReadError, TransferError, WriteError,
+};
 
-use disk::{Disk, Told, Written};
+use disk::{Disk, DiskEvent, Written};
 use handle::{Request, Waiting};
 use published::Published;
 
@@ -76,7 +78,7 @@ pub struct Node {
     requests: mpsc::Receiver<Request>,
     waiting: Waiting,
     published: Arc<Published>,
-    news: Arc<News>,
+    feed: Arc<RoutingFeed>,
     status: watch::Sender<NodeStatus>,
     space: watch::Sender<Space>,
     metrics: Arc<Metrics>,
@@ -103,7 +105,7 @@ impl Node {
     pub fn load(
         config: NodeConfig,
         mut storage: Box<dyn Storage>,
-        seat: Seat,
+        channels: NodeChannels,
         outbox: Outbox,
         metrics: Arc<Metrics>,
     ) -> anyhow::Result<Self> {
@@ -126,13 +128,13 @@ impl Node {
             disk,
             disk_thread,
             outbox,
-            inbox: seat.inbox,
-            requests: seat.requests,
+            inbox: channels.inbox,
+            requests: channels.requests,
             waiting: Waiting::default(),
-            published: seat.published,
-            news: seat.news,
-            status: seat.status,
-            space: seat.space,
+            published: channels.published,
+            feed: channels.feed,
+            status: channels.status,
+            space: channels.space,
             metrics,
             seen: None,
             last_tick_ms: clock::now().monotonic_ms,
@@ -302,8 +304,8 @@ impl Node {
         match written
             .context("the raft log cannot be written; the failed write was not acknowledged")?
         {
-            Told::Written(sequence) => self.member.take(now, Input::Written { sequence }),
-            Told::Space(space) => {
+            DiskEvent::Written(sequence) => self.member.take(now, Input::Written { sequence }),
+            DiskEvent::Space(space) => {
                 self.metrics.disk.full.set(match space {
                     Space::Enough => 0,
                     Space::AlmostFull { .. } => 1,
@@ -381,7 +383,7 @@ impl Node {
             Output::Readable { token, outcome } => self.readable(now, token, outcome),
             Output::HandingOver { token, outcome } => self.waiting.handing_over(token, outcome),
             Output::SendDesired(desired) => self.published.send_desired(*desired),
-            Output::PublishRouting(update) => self.news.take(update),
+            Output::PublishRouting(update) => self.feed.take(update),
             Output::Withdraw => self.published.withdraw(),
             Output::Decided { index, events } => {
                 log_events(index, &events);

@@ -124,7 +124,7 @@ impl Relay {
         let channel = self.dialer.dial(address).await;
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let after = self.node.news().current();
+        let after = self.node.feed().current();
         let opening = client.watch(WatchRoutingRequest {
             cluster_id: status.cluster_id.clone(),
             router: format!("coordinator {}", status.id),
@@ -144,7 +144,7 @@ impl Relay {
                 Ok(None) => return Status::unavailable("the leader ended the stream"),
                 Err(status) => return status,
             };
-            let current = self.node.news().current();
+            let current = self.node.feed().current();
             match read_update(message, current.as_deref()) {
                 Ok(update) => self.node.relay(update).await,
                 Err(error) => {

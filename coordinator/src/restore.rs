@@ -23,7 +23,7 @@ use vt_proto::{
 
 use crate::{
     config::Config,
-    first::is_of,
+    first_start::is_of,
     node,
     storage::{DiskStorage, Storage as _},
 };

@@ -30,13 +30,13 @@ use vt_store::{Catalog, Shelf, Store, StoreConfig, StoreError};
 
 use crate::node::{Handle, NodeStatus, WriteError};
 
-mod chores;
-mod keeper;
+mod maintenance;
 mod marks;
 pub mod plan;
+mod scheduler;
 mod whole_commits;
 
-pub use keeper::keep;
+pub use scheduler::keep;
 pub use whole_commits::{Agreement, Scope};
 
 /// Threads that wait for a folder, or compress.

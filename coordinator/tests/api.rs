@@ -160,7 +160,7 @@ async fn attach_with(channel: Channel, message: AgentMessage) -> Result<Agent, S
 /// A router: what it knows, and how it hears of more.
 struct Router {
     known: Option<RoutingSnapshot>,
-    news: Streaming<wire::RoutingUpdate>,
+    feed: Streaming<wire::RoutingUpdate>,
     /// Messages with the whole state, and with changes.
     heard: (usize, usize),
 }
@@ -172,7 +172,7 @@ impl Router {
             after: known.as_ref().map(|known| known.version.into()),
             ..wire::WatchRoutingRequest::default()
         };
-        let news = eventually("a watch", async || {
+        let feed = eventually("a watch", async || {
             match RoutingClient::new(channel.clone())
                 .watch(request.clone())
                 .await
@@ -188,7 +188,7 @@ impl Router {
         .unwrap();
         Self {
             known,
-            news,
+            feed,
             heard: (0, 0),
         }
     }
@@ -200,7 +200,7 @@ impl Router {
                 if let Some(known) = self.known.as_ref().filter(|known| is_so(known)) {
                     return known.clone();
                 }
-                let message = self.news.message().await.unwrap().unwrap();
+                let message = self.feed.message().await.unwrap().unwrap();
                 let update = read_update(message, self.known.as_ref()).unwrap();
                 match update.delta {
                     None => self.heard.0 += 1,
@@ -523,7 +523,7 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
     }
     // All members come to one version, and so do their routers.
     let version = loop {
-        let current = |(_, node): &(String, Handle)| node.news().current().unwrap().version;
+        let current = |(_, node): &(String, Handle)| node.feed().current().unwrap().version;
         let versions: BTreeSet<_> = group.members.values().map(current).collect();
         if versions.len() == 1 {
             break versions.into_iter().next().unwrap();

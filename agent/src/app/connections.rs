@@ -74,10 +74,10 @@ impl Connections {
         &self,
         (config, config_path): (&Config, &Path),
         handle: &Handle,
-        (topology, news): (&Topology, &watch::Sender<Arc<RoutingSnapshot>>),
+        (topology, snapshots): (&Topology, &watch::Sender<Arc<RoutingSnapshot>>),
         (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
     ) -> anyhow::Result<()> {
-        let workflows = self.workflows((config, config_path), handle, news)?;
+        let workflows = self.workflows((config, config_path), handle, snapshots)?;
         tasks.spawn(workflows.run(cancel.clone()));
         tasks.spawn(self.recovery(config, handle, topology)?.run(cancel.clone()));
         Ok(())
@@ -134,14 +134,14 @@ impl Connections {
         &self,
         (config, config_path): (&Config, &Path),
         handle: &Handle,
-        news: &watch::Sender<Arc<RoutingSnapshot>>,
+        snapshots: &watch::Sender<Arc<RoutingSnapshot>>,
     ) -> anyhow::Result<workflows::Workflows> {
         Ok(workflows::Workflows {
             config_path: std::path::absolute(config_path)?,
             server: workflows::own_server(config),
             line: self.tasks.clone(),
             reports: handle.reports.clone(),
-            routing: news.subscribe(),
+            routing: snapshots.subscribe(),
         })
     }
 

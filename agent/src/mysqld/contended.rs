@@ -12,7 +12,7 @@ const APPLIERS: &str = "('thread/sql/replica_sql', 'thread/sql/replica_worker')"
 const LOCKS_MAX: usize = 20_000;
 
 /// Object, mode, granted and event; then the session: id, user, applier, client, idle, and seconds in that state.
-type Listed = (
+type LockRow = (
     String,
     String,
     bool,
@@ -65,11 +65,11 @@ pub async fn applier_row_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminE
 }
 
 async fn locks(conn: &mut AdminConn, query: &str) -> Result<Vec<Lock>, AdminError> {
-    let rows: Vec<Listed> = conn.rows(query).await?;
+    let rows: Vec<LockRow> = conn.rows(query).await?;
     Ok(rows.into_iter().map(lock).collect())
 }
 
-fn lock(row: Listed) -> Lock {
+fn lock(row: LockRow) -> Lock {
     let (object, mode, is_granted, event, id, user, is_applier, is_client, is_idle, seconds) = row;
     Lock {
         object,

@@ -115,8 +115,8 @@ pub async fn rewind(
     })
     .await?;
     let (tail, directory) = match found? {
-        Found::Decided(rewind) => return Ok(rewind),
-        Found::Saved(tail, directory) => (tail, directory),
+        TailSearch::Decided(rewind) => return Ok(rewind),
+        TailSearch::Saved(tail, directory) => (tail, directory),
     };
     dump_readable(binaries, &directory, tail.length_bytes()).await;
     blocking(move || cut.carry_out(&tail, &directory)).await?
@@ -133,7 +133,7 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.map_err(gone)
 }
 
-enum Found {
+enum TailSearch {
     Decided(Rewind),
     Saved(Tail, PathBuf),
 }
@@ -146,7 +146,7 @@ struct Cut {
 
 impl Cut {
     /// Finds the tail and keeps a copy of it.
-    fn save_tail(&self) -> Result<Found, RewindError> {
+    fn save_tail(&self) -> Result<TailSearch, RewindError> {
         let dir = &self.layout.mysql_dir;
         if process::find_in(dir).is_some() {
             return Err(RewindError::Running(dir.clone()));
@@ -158,7 +158,7 @@ impl Cut {
         };
         let Some(uuid) = uuid else {
             // It never ran, or its uuid was taken away: nothing in it is its own.
-            return Ok(Found::Decided(Rewind::Nothing));
+            return Ok(TailSearch::Decided(Rewind::Nothing));
         };
         let tail = match binlog_files::find_tail(dir, &uuid, &self.kept) {
             Ok(Some(tail)) => tail,
@@ -167,9 +167,9 @@ impl Cut {
                     Some(under_way) => self.finish(under_way)?,
                     None => Rewind::Nothing,
                 };
-                return Ok(Found::Decided(rewind));
+                return Ok(TailSearch::Decided(rewind));
             }
-            Err(why) => return Ok(Found::Decided(Rewind::NeedsClone { why })),
+            Err(why) => return Ok(TailSearch::Decided(Rewind::NeedsClone { why })),
         };
         let directory = self.keep(&tail)?;
         if started_on(&self.layout)?.is_some_and(|file| file == tail.name()) {
@@ -177,9 +177,9 @@ impl Cut {
                 "mysqld was started after {} were written: its recovery may have committed them",
                 tail.gtids
             );
-            return Ok(Found::Decided(Rewind::NeedsClone { why }));
+            return Ok(TailSearch::Decided(Rewind::NeedsClone { why }));
         }
-        Ok(Found::Saved(tail, directory))
+        Ok(TailSearch::Saved(tail, directory))
     }
 
     /// Keeps a copy of what is to go, and returns where.

@@ -20,7 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Layout, binaries::Binaries, rewind, unbegun};
+use super::{Layout, binaries::Binaries, incomplete_binlogs, rewind};
 use crate::guard::{
     LOG_FILE, SOCKET_FILE,
     protocol::{LINE_LENGTH_MAX, Reply, Request, StartSpec, Status},
@@ -209,7 +209,7 @@ async fn receive(lines: &mut BufReader<UnixStream>) -> io::Result<Reply> {
 
 /// What recovery will take for the truth is to be the truth, and to be remembered.
 fn look_after_binlogs(layout: &Layout) -> io::Result<()> {
-    let taken = unbegun::take_out(layout)?;
+    let taken = incomplete_binlogs::take_out(layout)?;
     if !taken.is_empty() {
         tracing::warn!(files = ?taken, "removing binary log files with incomplete headers, left by a mysqld that was killed during startup");
     }

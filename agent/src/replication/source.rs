@@ -24,7 +24,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Which server a server is, and what it has executed.
-pub type Word = (String, GtidSet);
+pub type ServerPosition = (String, GtidSet);
 
 pub(super) fn options(server: &Endpoint, (user, password): (&str, &str)) -> OptsBuilder {
     OptsBuilder::default()
@@ -53,7 +53,7 @@ pub async fn ask(
     server: &Endpoint,
     password: &str,
     ca: Option<&Path>,
-) -> Result<(Word, Conn), String> {
+) -> Result<(ServerPosition, Conn), String> {
     let asking = async {
         let mut conn = Conn::new(options(server, (CLONE_USER, password)).ssl_opts(tls(ca))).await?;
         let words = "SELECT @@global.server_uuid, @@global.gtid_executed";
@@ -93,7 +93,7 @@ pub async fn not_copied(
 pub struct Source {
     connection: Option<Connection>,
     executed: Option<GtidSet>,
-    asking: JoinSet<Result<Word, String>>,
+    asking: JoinSet<Result<ServerPosition, String>>,
     asked: Option<Instant>,
 }
 

@@ -59,7 +59,7 @@ pub enum Left {
 
 /// An account as it stands in the server.
 #[derive(Debug)]
-struct Found {
+struct StoredAccount {
     print: String,
     password: String,
     is_locked: bool,
@@ -139,20 +139,20 @@ pub async fn settle(
     Ok(left)
 }
 
-fn remember(known: &mut Prints, found: &BTreeMap<String, Found>, wanted: &[Account]) {
+fn remember(known: &mut Prints, found: &BTreeMap<String, StoredAccount>, wanted: &[Account]) {
     let names = wanted.iter().map(|account| &account.name);
     *known = names
         .filter_map(|name| Some((name.clone(), found.get(name)?.password.clone())))
         .collect();
 }
 
-async fn find(conn: &mut AdminConn) -> Result<BTreeMap<String, Found>, AdminError> {
+async fn find(conn: &mut AdminConn) -> Result<BTreeMap<String, StoredAccount>, AdminError> {
     let rows: Vec<(String, String, String, bool)> = conn.rows(ACCOUNTS).await?;
-    let mut found: BTreeMap<String, Found> = rows
+    let mut found: BTreeMap<String, StoredAccount> = rows
         .into_iter()
         .map(|(name, print, password, is_locked)| {
             let held = Held::default();
-            let account = Found {
+            let account = StoredAccount {
                 print,
                 password,
                 is_locked,
@@ -202,7 +202,7 @@ fn named(grantee: &str) -> Option<&str> {
 /// What makes the agents' own accounts whole. Statements with passwords.
 async fn internal(
     conn: &mut AdminConn,
-    found: &BTreeMap<String, Found>,
+    found: &BTreeMap<String, StoredAccount>,
     secrets: &Secrets<'_>,
 ) -> Result<Vec<String>, AdminError> {
     let mut statements = Vec::new();
@@ -268,7 +268,7 @@ async fn may_grant(conn: &mut AdminConn) -> Result<bool, AdminError> {
 }
 
 struct Changing<'a> {
-    found: &'a BTreeMap<String, Found>,
+    found: &'a BTreeMap<String, StoredAccount>,
     known: &'a mut Prints,
     secret: &'a str,
     file: &'a PasswordFile,

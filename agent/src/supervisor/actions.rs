@@ -35,7 +35,7 @@ const COPY_LIVES_MAX: u64 = 5;
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the core would be given as the reason.
-type Outcome = Result<(), String>;
+type ActionResult = Result<(), String>;
 /// The same, with what is to be written down where success comes to something else than the action's own.
 pub(super) type Settled = Result<Option<Record>, String>;
 
@@ -85,7 +85,7 @@ async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
     }
 }
 
-async fn simply(host: &mut Host, action: &Action) -> Outcome {
+async fn simply(host: &mut Host, action: &Action) -> ActionResult {
     match action {
         Action::Persist(_) | Action::KeepOrder { .. } | Action::StartWork(_) => {
             Err("internal error: only the supervisor's loop runs this action".to_owned())
@@ -117,7 +117,7 @@ async fn simply(host: &mut Host, action: &Action) -> Outcome {
 }
 
 /// What one or two administrative connections suffice for.
-async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
+async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
     match action {
         Action::StopIoThread => {
             let (conn, spare) = host.pool.both().await.map_err(said)?;
@@ -171,14 +171,14 @@ async fn on_connection(host: &mut Host, action: &Action) -> Outcome {
     done.map_err(said)
 }
 
-async fn start_applier(host: &mut Host) -> Outcome {
+async fn start_applier(host: &mut Host) -> ActionResult {
     let conn = host.pool.main().await.map_err(said)?;
     let removed = orphans::remove(conn, &host.layout.mysql_dir).await;
     removed.map_err(said)?;
     control::start_sql_thread(conn).await.map_err(said)
 }
 
-async fn settle_accounts(host: &mut Host, open: &[String]) -> Outcome {
+async fn settle_accounts(host: &mut Host, open: &[String]) -> ActionResult {
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
     let own = AdminConn::connect(&socket, admin.expose());
     let own = own.await.map_err(said)?;
@@ -192,7 +192,7 @@ async fn settle_accounts(host: &mut Host, open: &[String]) -> Outcome {
     Ok(())
 }
 
-async fn settle_users(host: &mut Host) -> Outcome {
+async fn settle_users(host: &mut Host) -> ActionResult {
     let (life, socket) = (Incarnation(host.incarnation()), host.layout.socket());
     let settling = host
         .users
@@ -200,14 +200,14 @@ async fn settle_users(host: &mut Host) -> Outcome {
     settling.await
 }
 
-async fn lock_out(host: &Host, users: &[String]) -> Outcome {
+async fn lock_out(host: &Host, users: &[String]) -> ActionResult {
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
     let own = AdminConn::connect(&socket, admin.expose());
     let own = own.await.map_err(said)?;
     accounts::lock_out(own, users).await.map_err(said)
 }
 
-async fn mark(host: &Host, marker: Marker, text: Option<String>) -> Outcome {
+async fn mark(host: &Host, marker: Marker, text: Option<String>) -> ActionResult {
     let dir = host.layout.data_dir.clone();
     let writing = host.marks.run(move || match text {
         Some(text) => marker.set(&dir, &text),
@@ -216,7 +216,7 @@ async fn mark(host: &Host, marker: Marker, text: Option<String>) -> Outcome {
     writing.await.map_err(said)
 }
 
-async fn start(host: &mut Host) -> Outcome {
+async fn start(host: &mut Host) -> ActionResult {
     // Also renders my.cnf anew: the agent may have been upgraded.
     host.init().find().map_err(said)?;
     remove_durably(&host.layout.given_up()).map_err(said)?;
@@ -226,7 +226,7 @@ async fn start(host: &mut Host) -> Outcome {
     Ok(())
 }
 
-async fn kill(host: &mut Host) -> Outcome {
+async fn kill(host: &mut Host) -> ActionResult {
     host.service.kill().await.map_err(said)?;
     host.heard(|status| status.pid().is_none()).await;
     host.pool.clear();
@@ -239,7 +239,7 @@ async fn clone(
     donor: &Endpoint,
     may_lose: &GtidSet,
     followed: Option<&str>,
-) -> Outcome {
+) -> ActionResult {
     let ca = host.server_ca.as_deref();
     let ((donor_uuid, donor_has), mut donors) =
         source::ask(donor, host.credentials.replication.expose(), ca)
@@ -306,7 +306,7 @@ async fn clone(
 }
 
 /// The tablet's own data stay until the copy is whole and has its accounts. The core starts mysqld afterwards.
-async fn clone_old_server(host: &mut Host, follow: &Follow) -> Outcome {
+async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     let into = host.init().make_room(follow).await.map_err(said)?;
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
     let conn = AdminConn::connect(&socket, admin.expose()).await;
@@ -329,7 +329,7 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> Outcome {
 }
 
 /// MySQL copies within a series only, and says so in words that name no way out.
-async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> Outcome {
+async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> ActionResult {
     const VERSION: &str = "SELECT VERSION()";
     let own: Vec<String> = conn.rows(VERSION).await.map_err(said)?;
     let asked = timeout(QUERY_TIMEOUT, donors.query_first(VERSION)).await;
@@ -349,7 +349,7 @@ async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> Outcome {
 
 /// The numbers that its former data had beyond the copy would be given again, and servers take what has the same number for the same.
 /// And mysqld would find the former relay logs, which CLONE leaves in their place, and take what is in them for received.
-async fn become_another(host: &mut Host) -> Outcome {
+async fn become_another(host: &mut Host) -> ActionResult {
     let deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
     let mut is_reset = false;
     while let Err(error) = end_former(host, &mut is_reset).await {
@@ -364,7 +364,7 @@ async fn become_another(host: &mut Host) -> Outcome {
     comes_back(host, life).await
 }
 
-async fn end_former(host: &mut Host, is_reset: &mut bool) -> Outcome {
+async fn end_former(host: &mut Host, is_reset: &mut bool) -> ActionResult {
     if !*is_reset {
         let (conn, spare) = host.pool.both().await.map_err(said)?;
         control::reset(conn, spare).await.map_err(said)?;
@@ -375,7 +375,7 @@ async fn end_former(host: &mut Host, is_reset: &mut bool) -> Outcome {
 }
 
 /// The guard starts mysqld again by itself after a copy, unless it had adopted it. While it runs, its recovery may take as long as it needs.
-async fn comes_back(host: &mut Host, life: u64) -> Outcome {
+async fn comes_back(host: &mut Host, life: u64) -> ActionResult {
     let mut deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
     loop {
         tokio::time::sleep(RESTART_PAUSE).await;

@@ -75,7 +75,7 @@ impl Progress {
 }
 
 /// Where a block reaches mysqld's disk: beside its directory if that is on the same one, so that nothing foreign lies in it.
-struct Place {
+struct ProbeLocation {
     layout: Layout,
     /// Tells disks apart.
     device: fn(&Path) -> Option<u64>,
@@ -83,7 +83,7 @@ struct Place {
     is_apart: bool,
 }
 
-impl Place {
+impl ProbeLocation {
     /// Looked at each time, for the first mysqld of a host is made while its agent runs; not doubted any more once it was found, for a disk
     /// that fails may not even say what it is.
     fn directory(&mut self) -> &Path {
@@ -105,7 +105,7 @@ impl Place {
 pub(super) fn watch_disk(layout: Layout) -> watch::Receiver<Progress> {
     let (sender, receiver) = watch::channel(Progress::default());
     thread::spawn(move || {
-        let mut place = Place {
+        let mut place = ProbeLocation {
             layout,
             device: |path| fs::metadata(path).map(|found| found.dev()).ok(),
             is_apart: false,
@@ -168,7 +168,7 @@ mod tests {
     fn a_disk_of_mysqlds_own_is_found_when_it_is_in_use_and_kept() {
         let data = tempfile::tempdir().unwrap();
         let mysql = data.path().join("mysql");
-        let mut place = Place {
+        let mut place = ProbeLocation {
             layout: Layout::new(data.path(), Some(&mysql)),
             device: |path| Some(u64::from(path.ends_with("mysql"))),
             is_apart: false,

@@ -28,10 +28,10 @@ const EVENTS: &str = "SELECT event_schema, event_name, status, originator = @@gl
     character_set_client, collation_connection FROM information_schema.events";
 
 /// A row of that query.
-type Listed = (String, String, String, bool, String, String, String);
+type EventRow = (String, String, String, bool, String, String, String);
 
 /// Who made an event, and how its text is read: ALTER EVENT takes both from its session.
-struct Maker {
+struct EventDefiner {
     definer: String,
     charset: String,
     collation: String,
@@ -53,7 +53,7 @@ pub(super) struct Events {
     _task: AbortOnDropHandle<()>,
 }
 
-struct Keeper {
+struct EventKeeper {
     socket: PathBuf,
     credentials: Credentials,
     users: KnownUsers,
@@ -65,7 +65,7 @@ struct Keeper {
 impl Events {
     pub(super) fn start(socket: PathBuf, credentials: Credentials, users: KnownUsers) -> Self {
         let (duty, duties) = watch::channel(None);
-        let keeper = Keeper {
+        let keeper = EventKeeper {
             socket,
             credentials,
             users,
@@ -82,7 +82,7 @@ impl Events {
     }
 }
 
-impl Keeper {
+impl EventKeeper {
     async fn run(mut self, mut duties: watch::Receiver<Option<Duty>>) {
         loop {
             let duty = *duties.borrow_and_update();
@@ -129,7 +129,7 @@ impl Keeper {
 
     /// Makes events and notes agree. Whether there are events.
     async fn agree(&mut self, conn: &mut AdminConn) -> Result<bool, AdminError> {
-        let rows: Vec<Listed> = conn.rows(EVENTS).await?;
+        let rows: Vec<EventRow> = conn.rows(EVENTS).await?;
         let (mut events, mut makers) = (BTreeMap::new(), BTreeMap::new());
         for (schema, name, status, is_own, definer, charset, collation) in rows {
             let status = match (status.as_str(), is_own) {
@@ -140,7 +140,7 @@ impl Keeper {
             };
             makers.insert(
                 (schema.clone(), name.clone()),
-                Maker {
+                EventDefiner {
                     definer,
                     charset,
                     collation,
@@ -198,10 +198,10 @@ impl Keeper {
     async fn switch(
         &mut self,
         (schema, name): &Name,
-        maker: &Maker,
+        maker: &EventDefiner,
         enables: bool,
     ) -> Result<(), String> {
-        let Maker {
+        let EventDefiner {
             definer,
             charset,
             collation,
@@ -211,7 +211,7 @@ impl Keeper {
             definer.strip_suffix("@%").unwrap_or_default(),
             self.credentials.app.expose(),
         );
-        let known = accounts(&self.users.news.borrow(), &self.users.own);
+        let known = accounts(&self.users.snapshots.borrow(), &self.users.own);
         let password = match known.iter().find(|it| it.name == user) {
             Some(account) => account.password(secret),
             None if user == APP_USER => secret.to_owned(),

@@ -20,13 +20,13 @@ use vt_proto::{
 
 use super::{
     admin_pool::AdminPool,
-    door::{self, Widened},
     elapsed_ms,
     events::{Duty, Events},
     is_up,
     locks::Locks,
     probes::Probes,
-    refusal::Refusal,
+    reserved_connections::{self, RaisedLimit},
+    startup_error::StartupError,
     starved::wants_processor,
     tables::Tables,
     users::{KnownUsers, Users},
@@ -98,7 +98,7 @@ pub struct Host {
     unanswered: Option<Instant>,
     /// It has answered in this life, and was asked in vain then.
     silent: Option<Instant>,
-    refusal: Refusal,
+    refusal: StartupError,
     known: status::Known,
     source: Source,
     old_server: Asking,
@@ -106,7 +106,7 @@ pub struct Host {
     events: Events,
     pub(super) locks: Locks,
     tables: Tables,
-    widened: Option<Widened>,
+    widened: Option<RaisedLimit>,
     /// What is written to the agent's directory for the guard.
     pub(super) marks: DiskWrites,
     pub(super) probes: Arc<Probes>,
@@ -216,7 +216,7 @@ impl Host {
             guard_missing: None,
             guard_program,
             boot_id,
-            refusal: Refusal::default(),
+            refusal: StartupError::default(),
             answered: None,
             unanswered: None,
             silent: None,
@@ -449,7 +449,7 @@ impl Host {
                 false => channel.own_account = false,
             }
         }
-        door::keep(conn, &mut self.widened, known.connections).await?;
+        reserved_connections::keep(conn, &mut self.widened, known.connections).await?;
         Ok(server)
     }
 

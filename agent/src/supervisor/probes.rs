@@ -17,7 +17,7 @@ use vt_proto::{
 use super::{
     disk::{self, watch_disk},
     is_up,
-    writes::{self, Around, Writer, watch_writes},
+    writes::{self, HangEvidence, Writer, watch_writes},
 };
 use crate::{
     mysqld::{Layout, lost::LostScanner},
@@ -79,7 +79,7 @@ impl Probes {
 
     fn write_probe(&self, commit_waits_for_acknowledgement: bool) -> WriteProbe {
         let disk = self.disk.borrow().probe();
-        self.writes.borrow().probe(Around {
+        self.writes.borrow().probe(HangEvidence {
             commit_waits_for_acknowledgement,
             disk_is_full: disk.is_some_and(|probe| probe.state == DiskState::Full),
         })
@@ -105,7 +105,7 @@ impl Probes {
 }
 
 /// What goes on beside an action.
-pub(super) struct Beside {
+pub(super) struct BackgroundProbes {
     pub(super) probes: Arc<Probes>,
     pub(super) reports: watch::Sender<Option<Arc<Outgoing>>>,
     pub(super) arrivals: watch::Receiver<Option<Arrival>>,
@@ -115,7 +115,7 @@ pub(super) struct Beside {
     pub(super) may_be_left: bool,
 }
 
-impl Beside {
+impl BackgroundProbes {
     /// Tells what the probes find, for a loop that hangs with its disk tells nothing. Ends when the action is to be left: its disk
     /// is bad, and an order of a newer epoch, a fence perhaps, must not wait for it.
     pub(super) async fn go_on(self) -> String {
@@ -187,7 +187,7 @@ mod tests {
     async fn a_disk_that_hangs_the_loop_is_told_and_keeps_no_newer_order_waiting() {
         let (reports, mut seen) = watch::channel(Some(last()));
         let (orders, arrivals) = watch::channel(Some(order(4)));
-        let beside = Beside {
+        let beside = BackgroundProbes {
             probes: probes(disk::Progress::stalled()),
             reports,
             arrivals,

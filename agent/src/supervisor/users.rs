@@ -43,13 +43,13 @@ type Checksums = Vec<(String, Option<u64>)>;
 #[derive(Clone, Debug)]
 pub struct KnownUsers {
     /// What coordinators say.
-    pub news: watch::Receiver<Arc<RoutingSnapshot>>,
+    pub snapshots: watch::Receiver<Arc<RoutingSnapshot>>,
     /// Those in the users file of this host's router, if it has one.
     pub own: Vec<Arc<User>>,
 }
 
 pub(super) struct Users {
-    news: watch::Receiver<Arc<RoutingSnapshot>>,
+    snapshots: watch::Receiver<Arc<RoutingSnapshot>>,
     own: Vec<Arc<User>>,
     replica_set: ReplicaSetName,
     /// `None`: nothing was heard yet.
@@ -66,9 +66,9 @@ pub(super) struct Users {
 
 impl Users {
     pub(super) fn new(known: KnownUsers, replica_set: ReplicaSetName) -> Self {
-        let KnownUsers { news, own } = known;
+        let KnownUsers { snapshots, own } = known;
         Self {
-            news,
+            snapshots,
             wanted: None,
             settled: None,
             passwords: BTreeMap::new(),
@@ -88,8 +88,8 @@ impl Users {
         socket: &Path,
         credentials: &Credentials,
     ) -> observed::Users {
-        if self.news.has_changed().unwrap_or(false) {
-            let snapshot = Arc::clone(&self.news.borrow_and_update());
+        if self.snapshots.has_changed().unwrap_or(false) {
+            let snapshot = Arc::clone(&self.snapshots.borrow_and_update());
             let mut wanted = accounts(&snapshot, &self.own);
             wanted.extend(keyspace_accounts(&snapshot, &self.replica_set));
             let wanted = Some(wanted);

@@ -54,7 +54,7 @@ pub(super) struct Progress {
 
 /// What else is known of the server, to tell why a write hangs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Around {
+pub(super) struct HangEvidence {
     pub(super) commit_waits_for_acknowledgement: bool,
     pub(super) disk_is_full: bool,
 }
@@ -87,7 +87,7 @@ impl Progress {
     }
 
     /// What it means now.
-    pub(super) fn probe(&self, around: Around) -> WriteProbe {
+    pub(super) fn probe(&self, around: HangEvidence) -> WriteProbe {
         let hangs = self.begun.filter(|begun| begun.elapsed() > DEADLINE);
         let failure = match (hangs, &self.failed) {
             (Some(begun), failed) => {
@@ -109,7 +109,7 @@ impl Progress {
     }
 }
 
-impl Around {
+impl HangEvidence {
     /// A commit waits for acknowledgements only after it is in the binary log: where one does, the disk has taken it.
     fn cause(self) -> (WriteCause, &'static str) {
         if self.commit_waits_for_acknowledgement {
@@ -215,14 +215,14 @@ mod tests {
         Instant::now().checked_sub(duration)
     }
 
-    fn around(waits: bool, full: bool) -> Around {
-        Around {
+    fn around(waits: bool, full: bool) -> HangEvidence {
+        HangEvidence {
             commit_waits_for_acknowledgement: waits,
             disk_is_full: full,
         }
     }
 
-    fn cause(progress: &Progress, around: Around) -> Option<WriteCause> {
+    fn cause(progress: &Progress, around: HangEvidence) -> Option<WriteCause> {
         progress.probe(around).failure.map(|failure| failure.cause)
     }
 

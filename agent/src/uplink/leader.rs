@@ -26,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Whom to ask next, and when.
 #[derive(Debug)]
-pub struct Search {
+pub struct LeaderSearch {
     /// Those of the configuration, and leaders that were named since: a member may have been replaced by one at another address.
     members: Vec<Endpoint>,
     next: usize,
@@ -36,7 +36,7 @@ pub struct Search {
     failures: u32,
 }
 
-impl Search {
+impl LeaderSearch {
     /// Starts at a member of the caller's choice, so that not everybody begins with the first.
     pub fn new(members: Vec<Endpoint>, start: usize) -> Self {
         assert!(!members.is_empty(), "the configuration names coordinators");
@@ -190,7 +190,7 @@ mod tests {
     /// It came into the group after the configuration was written.
     #[tokio::test]
     async fn a_leader_that_nobody_configured_is_found_again() {
-        let mut search = Search::new(vec![member(1), member(2)], 0);
+        let mut search = LeaderSearch::new(vec![member(1), member(2)], 0);
         for _ in 0..10 {
             search.next().await;
             search.failed(None);
@@ -204,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hint_is_followed_and_pauses_grow() {
-        let mut search = Search::new(vec![member(1), member(2), member(3)], 1);
+        let mut search = LeaderSearch::new(vec![member(1), member(2), member(3)], 1);
         assert_eq!(search.next().await, member(2));
         search.failed(Some(&not_leader("127.0.0.1:3")));
         assert_eq!(search.next().await, member(3));

@@ -24,7 +24,7 @@ use vt_tls::live::Live;
 use super::{
     RequestHandler, Stream,
     desired::{Arrival, read},
-    leader::{Search, dial, open},
+    leader::{LeaderSearch, dial, open},
     learn,
     routing::MESSAGE_LENGTH_MAX,
 };
@@ -98,7 +98,7 @@ pub struct Uplink {
 impl Uplink {
     /// Keeps the line up until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut search = Search::new(self.coordinators.clone(), 0);
+        let mut search = LeaderSearch::new(self.coordinators.clone(), 0);
         tokio::select! {
             () = cancel.cancelled() => {}
             () = async {
@@ -118,7 +118,7 @@ impl Uplink {
     }
 
     /// One stream, from its opening to its end.
-    async fn run_stream(&mut self, member: &Endpoint, search: &mut Search) -> Status {
+    async fn run_stream(&mut self, member: &Endpoint, search: &mut LeaderSearch) -> Status {
         let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
             Ok(channel) => channel,
             Err(status) => return status,

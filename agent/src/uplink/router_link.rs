@@ -25,7 +25,7 @@ use vt_tls::live::Live;
 
 use super::{
     RequestHandler, Stream,
-    leader::{Search, dial, open},
+    leader::{LeaderSearch, dial, open},
     routing::MESSAGE_LENGTH_MAX,
 };
 
@@ -93,7 +93,7 @@ impl RouterLink {
     }
 
     async fn run_alone(&mut self, coordinators: Vec<Endpoint>, tls: Option<Live>) {
-        let mut search = Search::new(coordinators, 0);
+        let mut search = LeaderSearch::new(coordinators, 0);
         loop {
             let member = search.next().await;
             let ended = match dial(&member, tls.as_ref(), KEEPALIVE).await {

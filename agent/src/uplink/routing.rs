@@ -27,7 +27,7 @@ use vt_proto::{
 use vt_tls::live::Live;
 
 use super::{
-    leader::{Search, dial, open},
+    leader::{LeaderSearch, dial, open},
     learn,
 };
 use crate::guard::write_durably;
@@ -74,7 +74,7 @@ impl<P: Publish> RoutingWatch<P> {
     /// Watches until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.take_revocations();
-        let mut search = Search::new(self.coordinators.clone(), 0);
+        let mut search = LeaderSearch::new(self.coordinators.clone(), 0);
         let mut saver = Saver {
             path: self.data_dir.join(SNAPSHOT_FILE),
             kept: self.known.clone(),
@@ -105,7 +105,7 @@ impl<P: Publish> RoutingWatch<P> {
     async fn run_stream(
         &mut self,
         member: &Endpoint,
-        search: &mut Search,
+        search: &mut LeaderSearch,
         saver: &mut Saver,
     ) -> Status {
         let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {

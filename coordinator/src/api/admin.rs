@@ -152,7 +152,7 @@ impl wire::admin_server::Admin for Admin {
             _ => intent::create_sharded_keyspace(core.state(), &name, shards, &sets, id, now),
         };
         let mut response = answer(self.write(request.request_id, make).await?)?;
-        let warning = super::leftovers::warning(&self.node, &self.routers, created).await;
+        let warning = super::leftover_tables::warning(&self.node, &self.routers, created).await;
         response.get_mut().warnings.extend(warning);
         Ok(response)
     }
@@ -192,7 +192,8 @@ impl wire::admin_server::Admin for Admin {
         &self,
         request: Request<wire::PurgeKeyspaceRequest>,
     ) -> Result<Response<wire::PurgeKeyspaceResponse>, Status> {
-        let purged = super::leftovers::purge(&self.node, &self.streams, caller::take(request));
+        let purged =
+            super::leftover_tables::purge(&self.node, &self.streams, caller::take(request));
         purged.await.map(Response::new)
     }
 

@@ -95,7 +95,7 @@ type Connection = Option<SocketAddr>;
 
 /// One connection's calls.
 #[derive(Default)]
-struct Line {
+struct ConnectionQueue {
     running: usize,
     waiting: VecDeque<oneshot::Sender<()>>,
 }
@@ -103,7 +103,7 @@ struct Line {
 #[derive(Default)]
 struct Turns {
     running: usize,
-    lines: BTreeMap<Connection, Line>,
+    lines: BTreeMap<Connection, ConnectionQueue>,
     /// The connections of whom somebody waits, in the order of their turns.
     order: VecDeque<Connection>,
 }
@@ -116,7 +116,7 @@ pub struct Admission {
 
 impl Admission {
     /// A turn for one call; refused if too many of its connection wait already.
-    fn enter(&self, connection: Connection) -> Result<Turn, Status> {
+    fn enter(&self, connection: Connection) -> Result<WaitingCall, Status> {
         let (sender, receiver) = oneshot::channel();
         let mut turns = self.lock();
         let line = turns.lines.entry(connection).or_default();
@@ -129,7 +129,7 @@ impl Admission {
         }
         turns.start();
         drop(turns);
-        Ok(Turn {
+        Ok(WaitingCall {
             admission: self.clone(),
             connection,
             receiver,
@@ -195,24 +195,24 @@ impl Turns {
 }
 
 /// A call that waits, or has just been let in.
-struct Turn {
+struct WaitingCall {
     admission: Admission,
     connection: Connection,
     receiver: oneshot::Receiver<()>,
 }
 
-impl Turn {
-    async fn come(mut self) -> Place {
+impl WaitingCall {
+    async fn come(mut self) -> RunningCall {
         // The sender is kept until it is used.
         drop((&mut self.receiver).await);
-        Place {
+        RunningCall {
             admission: self.admission.clone(),
             connection: self.connection,
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for WaitingCall {
     /// Its turn came, and nobody was there any more to take it.
     fn drop(&mut self) {
         self.receiver.close();
@@ -223,12 +223,12 @@ impl Drop for Turn {
 }
 
 /// A call that is worked on; its end is the next one's turn.
-struct Place {
+struct RunningCall {
     admission: Admission,
     connection: Connection,
 }
 
-impl Drop for Place {
+impl Drop for RunningCall {
     fn drop(&mut self) {
         self.admission.leave(self.connection);
     }

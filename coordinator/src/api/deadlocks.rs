@@ -7,7 +7,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use vt_proto::wire::{BusySession, DeadlockVictim, Inspect, session_question::What};
 
 use super::{
-    lock_graph::{Look, victims},
+    lock_graph::{LockSample, victims},
     routers::Routers,
 };
 
@@ -20,15 +20,15 @@ const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Clones share the one search that may run.
 #[derive(Clone)]
-pub struct Search(Arc<Semaphore>);
+pub struct DeadlockSearch(Arc<Semaphore>);
 
-impl Default for Search {
+impl Default for DeadlockSearch {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }
 }
 
-impl Search {
+impl DeadlockSearch {
     /// Does nothing while one runs: the router asks again.
     pub fn start(&self, routers: &Arc<Routers>) {
         let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
@@ -49,12 +49,12 @@ impl Search {
     }
 }
 
-async fn look(routers: &Routers) -> Look {
+async fn look(routers: &Routers) -> LockSample {
     let wanted = What::Inspect(Inspect {
         waiting_ms: WAITING_MS,
         ..Inspect::default()
     });
-    let mut look = Look::default();
+    let mut look = LockSample::default();
     for told in routers
         .ask_within(wanted, |_| true, ANSWER_TIME_MAX)
         .await

@@ -17,7 +17,7 @@ type Holders<'a> = BTreeMap<Party<'a>, BTreeSet<Party<'a>>>;
 
 /// What all agents have told at about one time.
 #[derive(Default)]
-pub struct Look {
+pub struct LockSample {
     pub sessions: Vec<BusySession>,
     pub waits: Vec<LockWait>,
 }
@@ -44,7 +44,7 @@ fn holders<'a, 's>(
 }
 
 /// The sessions of `second` to roll back: the youngest transaction of each cycle whose statements and waits are in both looks.
-pub fn victims<'a>(first: &Look, second: &'a Look) -> Vec<&'a BusySession> {
+pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySession> {
     let before = BTreeMap::from_iter(first.sessions.iter().map(|it| ((it.link, it.id), it)));
     let mut sessions = Vec::from_iter(&second.sessions);
     // A statement with autocommit is its own transaction.
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     /// Sessions by their connections, each older than the one before, and waits as (server, waiter, holder).
-    fn look(used: &[&[(&str, u64)]], waits: &[(&str, u64, u64)]) -> Look {
+    fn look(used: &[&[(&str, u64)]], waits: &[(&str, u64, u64)]) -> LockSample {
         let connection = |(server, number): &(&str, u64)| ServerConnection {
             server: (*server).to_owned(),
             number: *number,
@@ -150,7 +150,7 @@ mod tests {
             waiter: *waiter,
             holder: *holder,
         };
-        Look {
+        LockSample {
             sessions: used.iter().enumerate().map(session).collect(),
             waits: waits.iter().map(wait).collect(),
         }

@@ -21,7 +21,7 @@ use vt_proto::{
 
 use super::error;
 use crate::{
-    first::answer_to_wire, metrics::Metrics, node::Handle, raft::transport::MESSAGE_BYTES_MAX,
+    first_start::answer_to_wire, metrics::Metrics, node::Handle, raft::transport::MESSAGE_BYTES_MAX,
 };
 
 /// Takes the messages of other members in, and lets newcomers ask.

@@ -21,9 +21,9 @@ use super::{
     write::{CONFLICTS_MAX, write},
 };
 use crate::{
-    board::{Board, Found},
     logging,
     metrics::Metrics,
+    monitor::{CurrentFindings, Monitor},
     node::{Handle, NodeStatus},
 };
 
@@ -31,7 +31,7 @@ use crate::{
 #[derive(Clone)]
 pub struct OnCall {
     pub node: Handle,
-    pub board: Arc<Board>,
+    pub monitor: Arc<Monitor>,
     pub survey: Arc<Survey>,
     audit: Arc<TableAudit>,
     pub metrics: Arc<Metrics>,
@@ -46,7 +46,7 @@ fn count(well: usize, all: usize) -> Option<wire::Count> {
 }
 
 /// The cluster in figures.
-pub fn overview(sight: Sight<'_>, found: &Found) -> wire::StatusView {
+pub fn overview(sight: Sight<'_>, found: &CurrentFindings) -> wire::StatusView {
     let (state, members) = (sight.core.state(), &sight.status.members);
     let sets = state.replica_sets.len();
     let heard = state
@@ -71,8 +71,8 @@ pub fn overview(sight: Sight<'_>, found: &Found) -> wire::StatusView {
     }
 }
 
-fn set_loads(sight: Sight<'_>, board: &Board) -> Vec<wire::ReplicaSetLoad> {
-    let history = board.history();
+fn set_loads(sight: Sight<'_>, monitor: &Monitor) -> Vec<wire::ReplicaSetLoad> {
+    let history = monitor.history();
     let sets = sight.core.state().replica_sets.iter();
     sets.map(|(name, set)| wire::ReplicaSetLoad {
         name: name.to_string(),
@@ -90,20 +90,20 @@ impl OnCall {
     /// The service, and the tasks that keep its knowledge fresh until they are dropped.
     pub fn start(
         node: Handle,
-        board: Board,
+        monitor: Monitor,
         metrics: Arc<Metrics>,
         http_listen: SocketAddr,
     ) -> (Self, JoinSet<()>) {
-        let (board, survey) = (Arc::new(board), Arc::<Survey>::default());
+        let (monitor, survey) = (Arc::new(monitor), Arc::<Survey>::default());
         let mut keepers = JoinSet::new();
-        keepers.spawn(board.clone().keep(node.clone(), metrics.clone()));
-        keepers.spawn(survey.clone().keep(node.clone(), board.clone()));
-        let audit = TableAudit::new(node.clone(), survey.routers.clone(), board.clone());
+        keepers.spawn(monitor.clone().keep(node.clone(), metrics.clone()));
+        keepers.spawn(survey.clone().keep(node.clone(), monitor.clone()));
+        let audit = TableAudit::new(node.clone(), survey.routers.clone(), monitor.clone());
         keepers.spawn(audit.clone().keep());
         let service = Self {
             audit,
             node,
-            board,
+            monitor,
             survey,
             metrics,
             http_listen,
@@ -112,8 +112,8 @@ impl OnCall {
     }
 
     /// The findings of this moment, as the caller may read them.
-    pub fn findings(&self, sight: Sight<'_>, is_viewer: bool) -> Arc<Found> {
-        let found = self.board.look(sight);
+    pub fn findings(&self, sight: Sight<'_>, is_viewer: bool) -> Arc<CurrentFindings> {
+        let found = self.monitor.look(sight);
         match is_viewer {
             true => Arc::new(found.reworded(viewers::finding)),
             false => found,
@@ -184,7 +184,7 @@ impl wire::on_call_server::OnCall for OnCall {
         let (this, wire::GetStatusRequest { about, ask_hosts }) =
             (self.clone(), request.into_inner());
         if ask_hosts {
-            tokio::join!(self.survey.ask_hosts(&self.board), self.audit.refresh());
+            tokio::join!(self.survey.ask_hosts(&self.monitor), self.audit.refresh());
         }
         let is_viewer = caller::is_viewer();
         let look = move |core: &Core, status: &NodeStatus| {
@@ -219,9 +219,9 @@ impl wire::on_call_server::OnCall for OnCall {
         &self,
         request: Request<wire::GetActivityRequest>,
     ) -> Result<Response<wire::ActivityView>, Status> {
-        let board = self.board.clone();
+        let monitor = self.monitor.clone();
         let look =
-            move |core: &Core, status: &NodeStatus| set_loads(Sight { core, status }, &board);
+            move |core: &Core, status: &NodeStatus| set_loads(Sight { core, status }, &monitor);
         let replica_sets = self.node.read(true, look).await.map_err(error::of_read)?;
         let activity = self.survey.activity(request.into_inner().since_start).await;
         let mut view = wire::ActivityView {

@@ -27,12 +27,12 @@ use crate::node::Handle;
 
 mod watch;
 
-use watch::{Fulls, Reader, Updates};
+use watch::{FullStates, RecordSubscriber, Updates};
 
 /// The service.
 pub struct Records {
     node: Handle,
-    fulls: Fulls,
+    fulls: FullStates,
     stop: CancellationToken,
 }
 
@@ -40,7 +40,7 @@ impl Records {
     /// The service of this node; `stop` ends its streams.
     pub fn new(node: Handle, stop: CancellationToken) -> Self {
         Self {
-            fulls: Fulls::new(node.clone()),
+            fulls: FullStates::new(node.clone()),
             node,
             stop,
         }
@@ -96,7 +96,7 @@ impl records_server::Records for Records {
         let request = caller::take(request);
         require_cluster(&self.node.status().borrow(), &request.cluster_id)?;
         let kinds = kinds(&request.kinds)?;
-        let reader = Reader::new(self.fulls.clone(), request.after_revision, kinds);
+        let reader = RecordSubscriber::new(self.fulls.clone(), request.after_revision, kinds);
         Ok(Response::new(Updates::new(reader, self.stop.clone())))
     }
 }

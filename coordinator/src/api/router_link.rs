@@ -17,7 +17,7 @@ use vt_proto::wire::{
 use vt_tls::listen::Peer;
 
 use super::{
-    deadlocks::Search,
+    deadlocks::DeadlockSearch,
     leadership::Leadership,
     outgoing::{Item, Messages, Outgoing, TAKE_TIME_MAX, spawn_stream},
     require_cluster, require_leader,
@@ -41,7 +41,7 @@ pub struct Links {
     pub node: Handle,
     pub workflows: Workflows,
     pub routers: Arc<Routers>,
-    pub deadlocks: Search,
+    pub deadlocks: DeadlockSearch,
     pub leadership: Leadership,
     /// Ends all streams.
     pub stop: CancellationToken,

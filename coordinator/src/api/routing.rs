@@ -22,8 +22,8 @@ use super::{
     require_cluster, require_leader,
 };
 use crate::{
-    news::{News, Piece},
     node::Handle,
+    routing_feed::{FeedMessage, RoutingFeed},
 };
 
 /// Between two messages to one router: in a storm of changes it gets them together.
@@ -61,17 +61,17 @@ impl Routing for Watches {
         if request.relay {
             require_leader(&status.borrow())?;
         }
-        let (news, lost) = (self.node.news(), self.node.lost());
+        let (feed, lost) = (self.node.feed(), self.node.lost());
         let after = request.after.map(Into::into);
-        if !request.relay && (news.current().is_none() || is_useless(&news, &lost, after)) {
+        if !request.relay && (feed.current().is_none() || is_useless(&feed, &lost, after)) {
             return Err(error::retry(
                 "this coordinator has no contact with a leader: ask another coordinator".to_owned(),
             ));
         }
         debug!(router = %request.router, relay = request.relay, "a router subscribed to routing updates");
         let (outgoing, messages) = outgoing();
-        let reader = Reader {
-            news,
+        let reader = RoutingSubscriber {
+            feed,
             at: after,
             outgoing: outgoing.clone(),
         };
@@ -91,29 +91,33 @@ impl Routing for Watches {
 }
 
 /// Without a leader there is nothing to tell but what others may not know.
-fn is_useless(news: &News, lost: &watch::Receiver<bool>, after: Option<RoutingVersion>) -> bool {
-    *lost.borrow() && news.next(after).is_none()
+fn is_useless(
+    feed: &RoutingFeed,
+    lost: &watch::Receiver<bool>,
+    after: Option<RoutingVersion>,
+) -> bool {
+    *lost.borrow() && feed.next(after).is_none()
 }
 
 /// One router: where it is, and how it is reached.
-struct Reader {
-    news: Arc<News>,
+struct RoutingSubscriber {
+    feed: Arc<RoutingFeed>,
     at: Option<RoutingVersion>,
     outgoing: Outgoing<RoutingUpdate>,
 }
 
-impl Reader {
+impl RoutingSubscriber {
     /// Sends what is new until the router goes, or until there is no leader to hear news of.
     async fn run(mut self, mut lost: watch::Receiver<bool>) -> Status {
-        let mut versions = self.news.versions();
+        let mut versions = self.feed.versions();
         loop {
             versions.mark_unchanged();
-            while self.news.next(self.at).is_some() {
+            while self.feed.next(self.at).is_some() {
                 let Ok(permit) = self.outgoing.reserve().await else {
                     return Status::cancelled("the router has disconnected");
                 };
                 // Looked up only now: the router took its time.
-                if let Some(Piece { to, update }) = self.news.next(self.at) {
+                if let Some(FeedMessage { to, update }) = self.feed.next(self.at) {
                     self.at = Some(to);
                     permit.send(Box::new(Ok(update)));
                 }
@@ -140,7 +144,7 @@ mod tests {
     use super::*;
     use crate::api::outgoing::{Item, OUTGOING_MAX};
 
-    fn publish(news: &News, health: u64) {
+    fn publish(feed: &RoutingFeed, health: u64) {
         let snapshot = routing::RoutingSnapshot {
             version: RoutingVersion {
                 revision: Revision(1),
@@ -148,7 +152,7 @@ mod tests {
             },
             ..routing::RoutingSnapshot::default()
         };
-        news.take(routing::RoutingUpdate {
+        feed.take(routing::RoutingUpdate {
             snapshot: Arc::new(snapshot),
             delta: None,
         });
@@ -156,12 +160,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_reader_skips_and_a_lost_member_ends_after_what_it_knows() {
-        let news = Arc::new(News::default());
-        publish(&news, 1);
+        let feed = Arc::new(RoutingFeed::default());
+        publish(&feed, 1);
         let (lost, is_lost) = watch::channel(true);
         let (outgoing, mut incoming) = mpsc::channel(OUTGOING_MAX);
-        let reader = |at| Reader {
-            news: news.clone(),
+        let reader = |at| RoutingSubscriber {
+            feed: feed.clone(),
             at,
             outgoing: outgoing.clone(),
         };
@@ -171,15 +175,15 @@ mod tests {
         assert_eq!(task.await.unwrap().code(), tonic::Code::Unavailable);
 
         lost.send_replace(false);
-        let at = news.current().unwrap().version;
+        let at = feed.current().unwrap().version;
         let task = tokio::spawn(reader(Some(at)).run(is_lost));
         for health in 2..=9 {
-            publish(&news, health);
+            publish(&feed, health);
             tokio::task::yield_now().await;
         }
         // At most the one that was under way and all others together.
         let mut taken = 0;
-        while *news.versions().borrow() != known(&mut incoming).await {
+        while *feed.versions().borrow() != known(&mut incoming).await {
             taken += 1;
         }
         assert!(taken <= 1);

@@ -23,8 +23,8 @@ use vt_proto::wire::{
 
 use super::{lock_graph, routers::Routers};
 use crate::{
-    board::{
-        Board,
+    monitor::{
+        Monitor,
         history::{History, STEP_MS, Sample},
     },
     node::Handle,
@@ -37,15 +37,15 @@ const ROWS_ASKED_MAX: usize = 10_000;
 const ROWS_MAX: usize = 500;
 
 /// An answer, and when it came.
-type Kept = Mutex<Option<(Instant, Arc<ActivityView>)>>;
+type CachedActivity = Mutex<Option<(Instant, Arc<ActivityView>)>>;
 
 #[derive(Default)]
 pub struct Survey {
     pub routers: Arc<Routers>,
     hosts_asked: Mutex<Option<Instant>>,
-    load: Kept,
-    recent: Kept,
-    since_start: Kept,
+    load: CachedActivity,
+    recent: CachedActivity,
+    since_start: CachedActivity,
 }
 
 fn unix_ms() -> u64 {
@@ -54,34 +54,34 @@ fn unix_ms() -> u64 {
 
 impl Survey {
     /// Runs as long as the coordinator does.
-    pub async fn keep(self: Arc<Self>, node: Handle, board: Arc<Board>) {
+    pub async fn keep(self: Arc<Self>, node: Handle, monitor: Arc<Monitor>) {
         let mut steps = interval(Duration::from_millis(STEP_MS));
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
-            let load = self.ask_hosts(&board).await;
+            let load = self.ask_hosts(&monitor).await;
             let sample = node.read(false, |core, status| {
                 status.is_leader.then(|| Sample::of(Sight { core, status }))
             });
             match sample.await {
-                Ok(Some(sample)) => board.history().add(sample, load),
-                Ok(None) => *board.history() = History::default(),
+                Ok(Some(sample)) => monitor.history().add(sample, load),
+                Ok(None) => *monitor.history() = History::default(),
                 Err(_) => {}
             }
         }
     }
 
     /// For requests that anybody may send.
-    pub async fn ask_hosts_unless_fresh(&self, board: &Board, fresh: Duration) {
+    pub async fn ask_hosts_unless_fresh(&self, monitor: &Monitor, fresh: Duration) {
         let mut asked = self.hosts_asked.lock().await;
         if asked.is_none_or(|it| it.elapsed() >= fresh) {
-            self.ask_hosts(board).await;
+            self.ask_hosts(monitor).await;
             *asked = Some(Instant::now());
         }
     }
 
-    /// Tells the board about the hosts. Returns the load of all routers.
-    pub async fn ask_hosts(&self, board: &Board) -> Option<RouterLoad> {
+    /// Tells the monitor about the hosts. Returns the load of all routers.
+    pub async fn ask_hosts(&self, monitor: &Monitor) -> Option<RouterLoad> {
         let wanted = Inspect {
             host: true,
             ..Inspect::default()
@@ -90,7 +90,7 @@ impl Survey {
         let mut answers = self.routers.ask(What::Inspect(wanted), |_| true).await;
         let between_unix_ms = (asked_ms, unix_ms());
         let late = BTreeSet::from_iter(&answers.silent);
-        let mut hosts = board.hosts();
+        let mut hosts = monitor.hosts();
         // One late answer does not end a finding.
         hosts.retain(|key, _| late.contains(&key.split(' ').next().unwrap_or(key).to_owned()));
         for told in &mut answers.answers {
@@ -99,7 +99,7 @@ impl Survey {
                 facts: inspection.and_then(|it| it.host.take()),
                 between_unix_ms,
             };
-            board
+            monitor
                 .targets()
                 .note(&told.router, host.facts.as_ref(), asked_ms);
             // Routers without a tablet are named by their listening address, which many may share.
@@ -147,7 +147,7 @@ impl Survey {
         }
     }
 
-    async fn ask_unless_fresh(&self, kept: &Kept, wanted: Inspect) -> Arc<ActivityView> {
+    async fn ask_unless_fresh(&self, kept: &CachedActivity, wanted: Inspect) -> Arc<ActivityView> {
         let mut kept = kept.lock().await;
         if let Some((_, view)) = kept.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
             return view.clone();

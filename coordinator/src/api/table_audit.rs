@@ -1,5 +1,5 @@
 //! Asks a router to check each sharded keyspace for duplicate ids and unreachable rows, and passes the results to the
-//! board of findings.
+//! monitor.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use super::{
     routers::Routers,
 };
 use crate::{
-    board::Board,
+    monitor::Monitor,
     node::{Handle, NodeStatus},
 };
 
@@ -32,7 +32,7 @@ const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
 pub struct TableAudit {
     node: Handle,
     routers: Arc<Routers>,
-    board: Arc<Board>,
+    monitor: Arc<Monitor>,
     /// Held while an audit runs.
     turn: Arc<Mutex<()>>,
 }
@@ -64,11 +64,11 @@ fn checks(core: &Core, status: &NodeStatus) -> Vec<(KeyspaceName, DefinitionChec
 }
 
 impl TableAudit {
-    pub fn new(node: Handle, routers: Arc<Routers>, board: Arc<Board>) -> Arc<Self> {
+    pub fn new(node: Handle, routers: Arc<Routers>, monitor: Arc<Monitor>) -> Arc<Self> {
         Arc::new(Self {
             node,
             routers,
-            board,
+            monitor,
             turn: Arc::default(),
         })
     }
@@ -80,7 +80,7 @@ impl TableAudit {
             sleep(STEP).await;
             if !self.node.status().borrow().is_leader {
                 last = None;
-                self.board.table_problems().clear();
+                self.monitor.table_problems().clear();
             } else if last.is_none_or(|it| it.elapsed() >= INTERVAL) {
                 last = Some(Instant::now());
                 let _turn = self.turn.lock().await;
@@ -117,7 +117,7 @@ impl TableAudit {
             // Otherwise the earlier findings stay.
             match verdicts(answers).next().map(|it| it.1) {
                 Some(verdict) if verdict.refusal.is_none() => drop(
-                    self.board
+                    self.monitor
                         .table_problems()
                         .insert(keyspace, verdict.problems),
                 ),

@@ -121,7 +121,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
                 request_id,
                 ..Default::default()
             };
-            let backups = Backups::new(api.node.clone(), api.board.stores.clone());
+            let backups = Backups::new(api.node.clone(), api.monitor.stores.clone());
             backups.create_backup(Request::new(request)).await.map(drop)
         }
         "end-session" => end_session(api, form).await,

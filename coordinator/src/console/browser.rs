@@ -93,7 +93,7 @@ async fn serve(
         )
             .into_response();
     }
-    if console.api.board.tls.is_none() && path != "/" && !is_loopback(said("host")) {
+    if console.api.monitor.tls.is_none() && path != "/" && !is_loopback(said("host")) {
         return (
             StatusCode::FORBIDDEN,
             "Open the console of a cluster without certificates as localhost.\n",

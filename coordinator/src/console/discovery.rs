@@ -13,7 +13,7 @@ use tonic::Status;
 use vt_proto::wire::{PageRequest, PageResponse};
 
 use super::Console;
-use crate::{api::error, board::targets};
+use crate::{api::error, monitor::targets};
 
 pub const AGENTS: &str = "/sd/agents";
 pub const COORDINATORS: &str = "/sd/coordinators";
@@ -50,20 +50,20 @@ pub async fn agents(State(console): State<Arc<Console>>) -> Response {
 
 impl Console {
     pub(super) async fn list_agents(&self) -> Result<PageResponse, Status> {
-        let (survey, board) = (&self.api.survey, self.api.board.clone());
+        let (survey, monitor) = (&self.api.survey, self.api.monitor.clone());
         if survey.routers.count() == 0 {
             return Err(Status::unavailable(
                 "no leading coordinator hears the agents",
             ));
         }
-        survey.ask_hosts_unless_fresh(&board, ASKED_AGO_MAX).await;
+        survey.ask_hosts_unless_fresh(&monitor, ASKED_AGO_MAX).await;
         let list = self.api.node.read(true, move |core, status| {
             let (state, now) = (core.state(), status.now);
             let is_early = state
                 .tablets
                 .keys()
                 .any(|it| core.health().is_yet_to_come(it, now));
-            (!is_early).then(|| board.targets().agents(state, now.unix_ms))
+            (!is_early).then(|| monitor.targets().agents(state, now.unix_ms))
         });
         let list = list.await.map_err(error::of_read)?;
         let list = list.ok_or_else(|| {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use maud::{Markup, html};
 use vt_proto::text::{bytes_text, duration_text, microseconds_text, or_dash, rate_text};
 
-use crate::board::history::{STEP_MS, Series};
+use crate::monitor::history::{STEP_MS, Series};
 
 /// Of the area inside the axes.
 const WIDTH: usize = 240;

@@ -24,8 +24,8 @@ use vt_proto::{
 use vt_tls::role::Identity;
 
 use super::*;
-use crate::board::{
-    Found,
+use crate::monitor::{
+    CurrentFindings,
     history::{History, POINTS_MAX, Sample},
 };
 
@@ -110,7 +110,7 @@ fn render_with(
     let stock = &|_: &_| Default::default();
     let began = Instant::now();
     let all = findings(sight, stock, None, &Default::default());
-    let found = &Found::default().followed_by(all, sight.status);
+    let found = &CurrentFindings::default().followed_by(all, sight.status);
     println!("{} findings in {:?}", found.findings.len(), began.elapsed());
     let history = &mut History::default();
     history.add(Sample::of(sight), None);
@@ -279,7 +279,7 @@ fn only_operators_see_users_and_errors_of_mysql() {
 
 #[test]
 fn the_time_without_a_leader_counts_from_the_last_look_that_had_one() {
-    let mut found = Found::default();
+    let mut found = CurrentFindings::default();
     for (monotonic_ms, leader_id, expected) in [
         (1_000, None, None),
         (2_000, Some(2), Some(0)),

@@ -14,7 +14,7 @@ use vt_tls::role::{Identity, Role};
 
 use crate::{
     api::{table_sizes::Sizes, viewers},
-    board::{Found, history::History},
+    monitor::{CurrentFindings, history::History},
 };
 
 #[derive(Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Visitor {
 /// [`View::sql`] or [`View::event`].
 pub struct View<'a> {
     pub sight: Sight<'a>,
-    pub found: &'a Found,
+    pub found: &'a CurrentFindings,
     pub history: &'a History,
     /// Empty on pages that do not show it.
     pub activity: &'a ActivityView,

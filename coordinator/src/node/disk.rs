@@ -41,7 +41,7 @@ struct Write {
 
 /// What the disk says.
 #[derive(Debug)]
-pub(crate) enum Told {
+pub(crate) enum DiskEvent {
     /// All writes up to this number are on disk.
     Written(u64),
     /// Space ran out, or came back.
@@ -49,7 +49,7 @@ pub(crate) enum Told {
 }
 
 /// An error: the storage has failed for good.
-pub(crate) type Written = Result<Told, StorageError>;
+pub(crate) type Written = Result<DiskEvent, StorageError>;
 
 /// Where batches are left to be written. The thread ends after writing all when this is dropped.
 pub(crate) struct Disk {
@@ -129,7 +129,7 @@ impl Writer {
                     self.probe()?;
                 }
                 self.write(&all.batch)?;
-                self.tell(Ok(Told::Written(all.sequence)))?;
+                self.tell(Ok(DiskEvent::Written(all.sequence)))?;
                 self.work(false)
             }
             Err(RecvTimeoutError::Timeout) => self.work(true),
@@ -239,7 +239,7 @@ impl Writer {
             warn!("{space}");
         }
         self.space = space;
-        self.tell(Ok(Told::Space(space)))
+        self.tell(Ok(DiskEvent::Space(space)))
     }
 
     fn fail(&self, error: StorageError) -> Result<(), Ended> {

@@ -17,7 +17,7 @@ use vt_proto::{
 };
 
 use super::{changes::Changes, published::Published};
-use crate::{news::News, storage::Space};
+use crate::{routing_feed::RoutingFeed, storage::Space};
 
 pub use vt_coordinator_core::consensus::member::{
     MemberStatus, NodeStatus, ReadError, TransferError, WriteError,
@@ -124,13 +124,13 @@ impl Waiting {
 }
 
 /// Where a node will sit: others hold handles of it before it is there.
-pub struct Seat {
+pub struct NodeChannels {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) inbox: mpsc::Receiver<MemberMessage>,
     pub(super) status: watch::Sender<NodeStatus>,
     pub(super) space: watch::Sender<Space>,
     pub(super) published: Arc<Published>,
-    pub(super) news: Arc<News>,
+    pub(super) feed: Arc<RoutingFeed>,
 }
 
 /// The node, for those who use it. Before there is one, nobody leads and every question waits.
@@ -140,36 +140,36 @@ pub struct Handle {
     pub(super) status: watch::Receiver<NodeStatus>,
     pub(super) space: watch::Receiver<Space>,
     pub(super) published: Arc<Published>,
-    pub(super) news: Arc<News>,
+    pub(super) feed: Arc<RoutingFeed>,
     pub(super) lost: watch::Sender<bool>,
 }
 
 impl Handle {
     /// A handle, where messages of other members are left for the node, and the seat of the node.
-    pub fn new() -> (Self, mpsc::Sender<MemberMessage>, Seat) {
+    pub fn new() -> (Self, mpsc::Sender<MemberMessage>, NodeChannels) {
         let (requests_in, requests) = mpsc::channel(REQUESTS_MAX);
         let (inbox_in, inbox) = mpsc::channel(INBOX_MAX);
         let published = Arc::new(Published::default());
         let status = watch::Sender::new(NodeStatus::default());
         let space = watch::Sender::new(Space::default());
-        let news = Arc::new(News::default());
+        let feed = Arc::new(RoutingFeed::default());
         let handle = Self {
-            news: news.clone(),
+            feed: feed.clone(),
             lost: watch::Sender::new(false),
             space: space.subscribe(),
             requests: requests_in,
             status: status.subscribe(),
             published: published.clone(),
         };
-        let seat = Seat {
+        let channels = NodeChannels {
             requests,
             inbox,
             status,
             space,
             published,
-            news,
+            feed,
         };
-        (handle, inbox_in, seat)
+        (handle, inbox_in, channels)
     }
 
     /// Proposes a command and waits until it took effect or was refused.
@@ -335,14 +335,14 @@ impl Handle {
     }
 
     /// What routers know and should hear next.
-    pub fn news(&self) -> Arc<News> {
-        self.news.clone()
+    pub fn feed(&self) -> Arc<RoutingFeed> {
+        self.feed.clone()
     }
 
     /// Takes over what the leader published for routers.
     pub async fn relay(&self, update: RoutingUpdate) {
         let snapshot = update.snapshot.clone();
-        self.news.take(update);
+        self.feed.take(update);
         drop(self.requests.send(Request::Relayed(snapshot)).await);
     }
 

@@ -16,7 +16,7 @@ mod backup_scenarios;
 /// Where the metrics with each prefix are registered.
 const METRICS: [(&str, &[&str]); 5] = [
     ("", &["proto/process/src/lib.rs"]),
-    ("vt_mysqld_", &["agent/src/mysqld/figures.rs"]),
+    ("vt_mysqld_", &["agent/src/mysqld/server_metrics.rs"]),
     (
         "vt_router_",
         &[
@@ -29,7 +29,7 @@ const METRICS: [(&str, &[&str]); 5] = [
         "vt_agent_",
         &[
             "agent/src/metrics.rs",
-            "agent/src/app/security.rs",
+            "agent/src/app/pending_passwords.rs",
             "proto/tls/src/metrics.rs",
         ],
     ),

@@ -126,7 +126,7 @@ pub fn list(mysql_dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// What one file holds of a server.
-struct Walked {
+struct FileSummary {
     has_kept: bool,
     lost: Option<Lost>,
     /// The file's length: half an event at its end belongs to the tail.
@@ -140,10 +140,10 @@ struct Lost {
     is_followed: bool,
 }
 
-fn walk(path: &Path, uuid: &str, kept: &GtidSet) -> Result<Walked, String> {
+fn walk(path: &Path, uuid: &str, kept: &GtidSet) -> Result<FileSummary, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
     let end = file.metadata().map_err(|error| error.to_string())?.len();
-    let mut walked = Walked {
+    let mut walked = FileSummary {
         has_kept: false,
         lost: None,
         end,
@@ -169,7 +169,7 @@ fn walk(path: &Path, uuid: &str, kept: &GtidSet) -> Result<Walked, String> {
     }
 }
 
-impl Walked {
+impl FileSummary {
     fn note(&mut self, source: GtidSource, number: u64, offset: u64, uuid: &str, kept: &GtidSet) {
         let is_own = source.uuid().eq_ignore_ascii_case(uuid);
         let is_lost = is_own && !kept.has(&source, number);

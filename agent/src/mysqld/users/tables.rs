@@ -11,24 +11,24 @@ use vt_proto::{
 use vt_sql::ddl::NameCase;
 use vt_vschema::{Keyspace, OWN_LOOKUP_SUFFIX, TableName, vindex::Vindex};
 
-type Words = &'static [&'static str];
+type PrivilegeNames = &'static [&'static str];
 
-const NOTHING: Words = &[];
-const READ: Words = &["SELECT"];
+const NOTHING: PrivilegeNames = &[];
+const READ: PrivilegeNames = &["SELECT"];
 /// MySQL asks for UPDATE for a locking read, too.
-const UPDATE: Words = &["SELECT", "UPDATE"];
-const CHANGE: Words = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+const UPDATE: PrivilegeNames = &["SELECT", "UPDATE"];
+const CHANGE: PrivilegeNames = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 /// Routers empty a lookup table after a TRUNCATE of its owner.
-const CLEAR: Words = &["SELECT", "DELETE"];
+const CLEAR: PrivilegeNames = &["SELECT", "DELETE"];
 /// If they have created it, they also give it the new types of the owner's columns.
-const RETYPE: Words = &["SELECT", "DELETE", "ALTER"];
+const RETYPE: PrivilegeNames = &["SELECT", "DELETE", "ALTER"];
 
 /// The privileges that the rights `read`, `write` and `ddl` need.
 #[derive(Clone, Copy, Debug)]
 struct Needed {
-    read: Words,
-    write: Words,
-    ddl: Words,
+    read: PrivilegeNames,
+    write: PrivilegeNames,
+    ddl: PrivilegeNames,
 }
 
 /// One such table in one shard, and the privileges on it that users of the vschema's keyspace need.

@@ -14,7 +14,7 @@ fn connection(port: u16) -> Connection {
 }
 
 /// Whose turn has come, without waiting.
-fn came(turn: &mut Turn) -> bool {
+fn came(turn: &mut WaitingCall) -> bool {
     let came = turn.receiver.try_recv().is_ok();
     if came {
         // It was taken out; as `come` would, this test gives it back by hand.
@@ -24,7 +24,7 @@ fn came(turn: &mut Turn) -> bool {
 }
 
 /// As many connections as fill the coordinator, each with all the calls that it may have.
-fn flood(admission: &Admission) -> Vec<Turn> {
+fn flood(admission: &Admission) -> Vec<WaitingCall> {
     let mut turns = Vec::new();
     for port in 1..=(RUNNING_MAX / RUNNING_PER_CONNECTION_MAX) as u16 {
         while let Ok(turn) = admission.enter(connection(port)) {
@@ -88,7 +88,7 @@ fn in_a_full_coordinator_a_newcomer_comes_within_one_round() {
 #[test]
 fn places_of_callers_that_went_away_are_given_on_and_nothing_is_kept_of_them() {
     let admission = Admission::default();
-    let mut turns: Vec<Turn> = Vec::new();
+    let mut turns: Vec<WaitingCall> = Vec::new();
     for _ in 0..RUNNING_PER_CONNECTION_MAX + 3 {
         turns.push(admission.enter(connection(1)).unwrap());
     }

@@ -35,12 +35,12 @@ struct Full {
 
 /// Full states, one for all who need one at the same time.
 #[derive(Clone)]
-pub struct Fulls {
+pub struct FullStates {
     node: Handle,
     newest: Arc<Mutex<Option<Arc<Full>>>>,
 }
 
-impl Fulls {
+impl FullStates {
     pub fn new(node: Handle) -> Self {
         Self {
             node,
@@ -69,8 +69,8 @@ impl Fulls {
 }
 
 /// Where one subscriber is.
-pub struct Reader {
-    fulls: Fulls,
+pub struct RecordSubscriber {
+    fulls: FullStates,
     newest: watch::Receiver<Revision>,
     kinds: BTreeSet<RecordKind>,
     position: Revision,
@@ -78,9 +78,9 @@ pub struct Reader {
     full: Option<(Arc<Full>, usize)>,
 }
 
-impl Reader {
+impl RecordSubscriber {
     /// A subscriber that has everything up to `after` (0: nothing) and wants these kinds (none: all).
-    pub fn new(fulls: Fulls, after: u64, kinds: BTreeSet<RecordKind>) -> Self {
+    pub fn new(fulls: FullStates, after: u64, kinds: BTreeSet<RecordKind>) -> Self {
         Self {
             newest: fulls.node.changes().newest(),
             fulls,
@@ -173,7 +173,7 @@ fn stopping() -> Status {
     error::retry("this coordinator is stopping".to_owned())
 }
 
-type Next = Pin<Box<dyn Future<Output = (Reader, Result<RecordsUpdate, Status>)> + Send>>;
+type Next = Pin<Box<dyn Future<Output = (RecordSubscriber, Result<RecordsUpdate, Status>)> + Send>>;
 
 /// The updates of one subscriber, made when they are asked for.
 pub struct Updates {
@@ -184,13 +184,13 @@ pub struct Updates {
 
 impl Updates {
     /// All that the reader finds, until `stop`.
-    pub fn new(reader: Reader, stop: CancellationToken) -> Self {
+    pub fn new(reader: RecordSubscriber, stop: CancellationToken) -> Self {
         let next = Some(next_of(reader, stop.clone()));
         Self { next, stop }
     }
 }
 
-fn next_of(mut reader: Reader, stop: CancellationToken) -> Next {
+fn next_of(mut reader: RecordSubscriber, stop: CancellationToken) -> Next {
     Box::pin(async move {
         let update = tokio::select! {
             update = reader.next() => update,

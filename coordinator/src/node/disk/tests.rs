@@ -97,7 +97,7 @@ fn entry(index: u64) -> Batch {
     }
 }
 
-async fn next(disk: &mut Disk) -> Told {
+async fn next(disk: &mut Disk) -> DiskEvent {
     let told = timeout(LONG, disk.written.recv()).await;
     told.expect("in time").expect("not ended").unwrap()
 }
@@ -107,11 +107,14 @@ async fn a_full_disk_loses_nothing_and_recovers() {
     let (disc, mut inner) = (Arc::<Disc>::default(), MemoryStorage::default());
     let (mut disk, thread) = start(&disc, &inner);
     assert!(disk.write(1, entry(1)));
-    assert!(matches!(next(&mut disk).await, Told::Written(1)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(1)));
     disc.full.store(true, Ordering::SeqCst);
     assert!(disk.write(2, entry(2)));
     let told = next(&mut disk).await;
-    assert!(matches!(told, Told::Space(Space::Full { .. })), "{told:?}");
+    assert!(
+        matches!(told, DiskEvent::Space(Space::Full { .. })),
+        "{told:?}"
+    );
     // Others wait behind it, as many as may.
     assert!(disk.write(3, entry(3)));
     assert_eq!(inner.load().unwrap().last_index(), 1);
@@ -127,14 +130,14 @@ async fn a_full_disk_loses_nothing_and_recovers() {
     disc.full.store(false, Ordering::SeqCst);
     let told = next(&mut disk).await;
     assert!(
-        matches!(told, Told::Space(Space::AlmostFull { .. })),
+        matches!(told, DiskEvent::Space(Space::AlmostFull { .. })),
         "{told:?}"
     );
-    assert!(matches!(next(&mut disk).await, Told::Written(2)));
-    assert!(matches!(next(&mut disk).await, Told::Written(3)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(2)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(3)));
     free(1 << 30);
     let told = next(&mut disk).await;
-    assert!(matches!(told, Told::Space(Space::Enough)), "{told:?}");
+    assert!(matches!(told, DiskEvent::Space(Space::Enough)), "{told:?}");
     assert_eq!(inner.load().unwrap().last_index(), 3);
     drop(disk);
     thread.join().unwrap();
@@ -146,7 +149,7 @@ async fn a_member_with_a_full_disk_can_be_stopped() {
     disc.full.store(true, Ordering::SeqCst);
     let (mut disk, thread) = start(&disc, &inner);
     assert!(disk.write(1, entry(1)));
-    assert!(matches!(next(&mut disk).await, Told::Space(_)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Space(_)));
     drop(disk);
     thread.join().unwrap();
 }
@@ -158,7 +161,7 @@ async fn what_is_not_there_after_a_full_disk_is_no_success() {
     let (mut disk, thread) = start(&disc, &inner);
     disc.damaged.store(true, Ordering::SeqCst);
     assert!(disk.write(1, entry(1)));
-    assert!(matches!(next(&mut disk).await, Told::Space(_)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Space(_)));
     let told = timeout(LONG, disk.written.recv()).await.unwrap().unwrap();
     assert!(matches!(told, Err(StorageError::Io { .. })));
     thread.join().unwrap();
@@ -171,15 +174,15 @@ async fn an_idle_disk_is_tried_and_answers_in_turn() {
     let probes = || disc.probes.load(Ordering::SeqCst);
     // What waits behind other batches with nothing to write costs nothing.
     assert!(disk.write(1, Batch::default()));
-    assert!(matches!(next(&mut disk).await, Told::Written(1)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(1)));
     assert_eq!(probes(), 0);
     assert!(disk.probe(2));
-    assert!(matches!(next(&mut disk).await, Told::Written(2)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(2)));
     assert_eq!(probes(), 1);
     // No space is told by those who need some; a disk that fails is told at once.
     disc.full.store(true, Ordering::SeqCst);
     assert!(disk.probe(3));
-    assert!(matches!(next(&mut disk).await, Told::Written(3)));
+    assert!(matches!(next(&mut disk).await, DiskEvent::Written(3)));
     disc.damaged.store(true, Ordering::SeqCst);
     assert!(disk.probe(4));
     let told = timeout(LONG, disk.written.recv()).await.unwrap().unwrap();

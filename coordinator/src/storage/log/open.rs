@@ -26,7 +26,7 @@ impl Log {
     ) -> Result<(Self, Vec<RaftEntry>), LogError> {
         let (acknowledged, reached) = read_acknowledged(folder.as_ref(), directory_id)?;
         let numbers = newest_run(folder.as_ref(), reached)?;
-        let mut reader = Reader::default();
+        let mut reader = SegmentReader::default();
         for number in numbers.clone() {
             let bytes = folder.open(&segment::name(number))?.read()?;
             reader.take(Segment::read(number, directory_id, bytes)?)?;
@@ -134,14 +134,14 @@ fn check_end(last: &Segment, reached: Reached, passed: Option<Link>) -> Result<(
 
 /// Puts segments together. One is held back until the next one says where it must end.
 #[derive(Default)]
-struct Reader {
+struct SegmentReader {
     replay: Replay,
     closed: VecDeque<Closed>,
     pending: Option<Segment>,
     is_later: bool,
 }
 
-impl Reader {
+impl SegmentReader {
     fn take(&mut self, next: Segment) -> Result<(), LogError> {
         if let Some(mut before) = self.pending.take() {
             let file = segment::name(before.head.number);

@@ -28,7 +28,7 @@ const SMALL: Sizes = Sizes {
 const CHOICES: u64 = 6;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum FileOperation {
     Write(usize, u64, Vec<u8>),
     SyncFile(usize),
     /// What became of the names.
@@ -39,7 +39,7 @@ enum Step {
 /// Everything that was done, and what everybody sees who does not lose power.
 #[derive(Default)]
 struct World {
-    steps: Vec<Step>,
+    steps: Vec<FileOperation>,
     files: Vec<Vec<u8>>,
     names: BTreeMap<String, usize>,
     /// Steps that still find space; after them, half of one write and no more.
@@ -60,12 +60,13 @@ impl World {
 
     fn write(&mut self, file: usize, offset: u64, bytes: &[u8]) {
         put(&mut self.files[file], offset, bytes);
-        self.steps.push(Step::Write(file, offset, bytes.to_vec()));
+        self.steps
+            .push(FileOperation::Write(file, offset, bytes.to_vec()));
     }
 
     fn name(&mut self, change: impl FnOnce(&mut BTreeMap<String, usize>)) {
         change(&mut self.names);
-        self.steps.push(Step::Names(self.names.clone()));
+        self.steps.push(FileOperation::Names(self.names.clone()));
     }
 }
 
@@ -127,7 +128,7 @@ impl Folder for Recorder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.lock().unwrap().steps.push(Step::SyncNames);
+        self.0.lock().unwrap().steps.push(FileOperation::SyncNames);
         Ok(())
     }
 }
@@ -152,7 +153,7 @@ impl LogFile for RecordedFile {
     fn sync(&self) -> io::Result<()> {
         let mut world = self.0.0.lock().unwrap();
         world.take_space()?;
-        world.steps.push(Step::SyncFile(self.1));
+        world.steps.push(FileOperation::SyncFile(self.1));
         Ok(())
     }
 }
@@ -171,19 +172,21 @@ impl Draws {
 }
 
 /// What a disk holds after the power failed behind these steps.
-fn after_power_failure(steps: &[Step], draws: &mut Draws) -> Recorder {
+fn after_power_failure(steps: &[FileOperation], draws: &mut Draws) -> Recorder {
     let synced_later = |at: usize, file: usize| {
         let later = steps[at..].iter();
         later
             .clone()
-            .any(|s| matches!(s, Step::SyncFile(f) if *f == file))
+            .any(|s| matches!(s, FileOperation::SyncFile(f) if *f == file))
     };
     let mut world = World::default();
-    let names_synced = steps.iter().rposition(|s| matches!(s, Step::SyncNames));
+    let names_synced = steps
+        .iter()
+        .rposition(|s| matches!(s, FileOperation::SyncNames));
     let mut names_end = false;
     for (at, step) in steps.iter().enumerate() {
         match step {
-            Step::Write(file, offset, bytes) => {
+            FileOperation::Write(file, offset, bytes) => {
                 if world.files.len() <= *file {
                     world.files.resize(file + 1, Vec::new());
                 }
@@ -199,14 +202,14 @@ fn after_power_failure(steps: &[Step], draws: &mut Draws) -> Recorder {
                 }
             }
             // Names reach the disk in order, as far as they do.
-            Step::Names(names) => {
+            FileOperation::Names(names) => {
                 let synced = names_synced.is_some_and(|last| at < last);
                 names_end |= !synced && draws.below(2) == 0;
                 if !names_end {
                     world.names.clone_from(names);
                 }
             }
-            Step::SyncFile(_) | Step::SyncNames => (),
+            FileOperation::SyncFile(_) | FileOperation::SyncNames => (),
         }
     }
     let last = world.names.values().copied().max().unwrap_or(0);
@@ -325,7 +328,10 @@ fn what_was_acknowledged_survives_every_power_failure() {
             let taken_over = disk.0.lock().unwrap().steps.len();
             log.probe().unwrap();
             let done = disk.0.lock().unwrap().steps[taken_over..].to_vec();
-            assert!(matches!(done[..], [Step::Write(..), Step::SyncFile(_)]));
+            assert!(matches!(
+                done[..],
+                [FileOperation::Write(..), FileOperation::SyncFile(_)]
+            ));
             let again = open(&disk, None).unwrap().1;
             assert!(again == held, "cut {cut}, choice {choice}");
             // It goes on from there, and the next opening finds that.

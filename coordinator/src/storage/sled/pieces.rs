@@ -13,7 +13,7 @@ const CHECKSUM_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 8;
 
 /// Only damage is found here; what fails in sled itself is passed on.
-type Outcome<T> = Result<T, SledError>;
+type SledResult<T> = Result<T, SledError>;
 
 /// Changes that are to be applied together.
 #[derive(Default)]
@@ -67,8 +67,8 @@ pub(super) fn in_slices(key: &[u8], value: &[u8], bytes: usize) -> Vec<sled::Bat
 }
 
 /// The value under the key.
-pub(super) fn read(tree: &sled::Tree, key: &[u8]) -> Outcome<Option<Vec<u8>>> {
-    let mut reader = Reader {
+pub(super) fn read(tree: &sled::Tree, key: &[u8]) -> SledResult<Option<Vec<u8>>> {
+    let mut reader = PieceReader {
         pieces: tree.range(range(key)),
         key_bytes: key.len(),
     };
@@ -76,27 +76,27 @@ pub(super) fn read(tree: &sled::Tree, key: &[u8]) -> Outcome<Option<Vec<u8>>> {
 }
 
 /// All values whose keys begin with `prefix` and have the length of `from`, from that key on, in order.
-pub(super) fn read_all(tree: &sled::Tree, prefix: &[u8], from: &[u8]) -> Reader {
+pub(super) fn read_all(tree: &sled::Tree, prefix: &[u8], from: &[u8]) -> PieceReader {
     let mut end = prefix.to_vec();
     end.resize(from.len() + NUMBER_BYTES, 0xff);
-    Reader {
+    PieceReader {
         pieces: tree.range(from.to_vec()..=end),
         key_bytes: from.len(),
     }
 }
 
 /// Puts pieces together.
-pub(super) struct Reader {
+pub(super) struct PieceReader {
     pieces: sled::Iter,
     key_bytes: usize,
 }
 
-impl Reader {
-    fn piece(&mut self) -> Outcome<Option<(sled::IVec, sled::IVec)>> {
+impl PieceReader {
+    fn piece(&mut self) -> SledResult<Option<(sled::IVec, sled::IVec)>> {
         self.pieces.next().transpose().map_err(SledError::from)
     }
 
-    fn value(&mut self) -> Outcome<Option<Vec<u8>>> {
+    fn value(&mut self) -> SledResult<Option<Vec<u8>>> {
         let Some((first_key, first)) = self.piece()? else {
             return Ok(None);
         };
@@ -133,8 +133,8 @@ impl Reader {
     }
 }
 
-impl Iterator for Reader {
-    type Item = Outcome<Vec<u8>>;
+impl Iterator for PieceReader {
+    type Item = SledResult<Vec<u8>>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.value().transpose()
@@ -156,7 +156,7 @@ fn checksum(key: &[u8], content: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn content<'a>(key: &[u8], piece: &'a [u8]) -> Outcome<&'a [u8]> {
+fn content<'a>(key: &[u8], piece: &'a [u8]) -> SledResult<&'a [u8]> {
     let found = piece.get(..CHECKSUM_BYTES).and_then(|b| b.try_into().ok());
     let found = found.map(u32::from_be_bytes);
     let content = piece.get(CHECKSUM_BYTES..).unwrap_or_default();

@@ -27,7 +27,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The findings of one look.
 #[derive(Default)]
-pub struct Found {
+pub struct CurrentFindings {
     pub findings: Vec<Finding>,
     since_ms: BTreeMap<(FindingId, RecordKey), u64>,
     at_ms: u64,
@@ -35,7 +35,7 @@ pub struct Found {
     had_leader_at_ms: Option<u64>,
 }
 
-impl Found {
+impl CurrentFindings {
     /// The look after this one.
     #[must_use]
     pub fn followed_by(&self, findings: Vec<Finding>, status: &NodeStatus) -> Self {
@@ -74,18 +74,18 @@ impl Found {
     }
 }
 
-pub struct Board {
+pub struct Monitor {
     pub stores: Arc<Stores>,
     /// This member's certificate and CAs. None: plaintext.
     pub tls: Option<Live>,
-    last: Mutex<Arc<Found>>,
+    last: Mutex<Arc<CurrentFindings>>,
     hosts: Mutex<Hosts>,
     table_problems: Mutex<TableProblems>,
     history: Mutex<History>,
     targets: Mutex<Targets>,
 }
 
-impl Board {
+impl Monitor {
     pub fn new(stores: Arc<Stores>, tls: Option<Live>) -> Self {
         Self {
             stores,
@@ -98,7 +98,7 @@ impl Board {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Arc<Found>> {
+    fn kept(&self) -> MutexGuard<'_, Arc<CurrentFindings>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -121,7 +121,7 @@ impl Board {
     }
 
     /// Looks now. A member that does not lead hears no agent, and finds nothing.
-    pub fn look(&self, sight: Sight<'_>) -> Arc<Found> {
+    pub fn look(&self, sight: Sight<'_>) -> Arc<CurrentFindings> {
         let remaining_ms = |tls: &Live| {
             u64::try_from(tls.current().remaining_s())
                 .unwrap_or(0)
@@ -150,10 +150,10 @@ impl Board {
         let mut counts = BTreeMap::new();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            let board = self.clone();
+            let monitor = self.clone();
             let Ok(found) = node
                 .read(false, move |core, status| {
-                    board.look(Sight { core, status })
+                    monitor.look(Sight { core, status })
                 })
                 .await
             else {

@@ -20,11 +20,11 @@ const ERROR: &str = "[ERROR]";
 const EXITED: &str = "exited";
 
 #[derive(Default)]
-pub(super) struct Refusal {
+pub(super) struct StartupError {
     read: Option<(Incarnation, Option<String>)>,
 }
 
-impl Refusal {
+impl StartupError {
     /// Adds the complaint of this life, which has never answered. Its log is read once.
     pub(super) fn explain(&mut self, process: &mut Process, life: Incarnation, log: &Path) {
         // Who is killed has no reason of its own.

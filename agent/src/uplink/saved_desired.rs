@@ -44,12 +44,12 @@ enum Unusable {
 
 /// Where it lies.
 #[derive(Clone, Debug)]
-pub struct KeptOrder {
+pub struct SavedDesired {
     path: PathBuf,
     writes: DiskWrites,
 }
 
-impl KeptOrder {
+impl SavedDesired {
     /// The file in this data directory; nothing is read yet.
     pub fn new(data_dir: &Path) -> Self {
         Self::named(data_dir, ORDER_FILE)
@@ -175,7 +175,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_kept_is_read_again() {
         let directory = tempfile::tempdir().unwrap();
-        let kept = KeptOrder::new(directory.path());
+        let kept = SavedDesired::new(directory.path());
         assert!(kept.try_load().unwrap().is_none(), "there is none at first");
         kept.keep("c".into(), order()).await.unwrap();
         let found = kept.load().unwrap();
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn no_damage_becomes_an_order() {
         let directory = tempfile::tempdir().unwrap();
-        let kept = KeptOrder::new(directory.path());
+        let kept = SavedDesired::new(directory.path());
         let whole = encode("c".into(), order()).unwrap();
         let refused = |bytes: &[u8], what: String| {
             fs::write(&kept.path, bytes).unwrap();
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn other_versions_and_empty_messages_are_refused_by_name() {
         let directory = tempfile::tempdir().unwrap();
-        let kept = KeptOrder::new(directory.path());
+        let kept = SavedDesired::new(directory.path());
         let mut later = encode("c".into(), order()).unwrap();
         later[MAGIC.len()] = 2;
         fs::write(&kept.path, &later).unwrap();
@@ -236,7 +236,7 @@ mod tests {
     #[tokio::test]
     async fn one_that_is_too_long_leaves_the_older_one() {
         let directory = tempfile::tempdir().unwrap();
-        let kept = KeptOrder::new(directory.path());
+        let kept = SavedDesired::new(directory.path());
         kept.keep("c".into(), order()).await.unwrap();
         let error = kept.keep("c".repeat(LENGTH_MAX), order()).await;
         assert!(error.unwrap_err().to_string().contains("too large"));

@@ -81,19 +81,19 @@ struct Memory {
     prepared: BTreeMap<String, Instant>,
 }
 
-pub struct Figures {
+pub struct ServerMetrics {
     layout: Layout,
     password: Secret,
     memory: Mutex<Memory>,
     /// Held while the disk is asked, so that a disk that hangs keeps only one thread.
     disk: Arc<Mutex<()>>,
-    shown: Shown,
+    shown: MetricsCollector,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Shown(Arc<ArcSwap<Values>>);
+struct MetricsCollector(Arc<ArcSwap<Values>>);
 
-impl Collector for Shown {
+impl Collector for MetricsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let values = self.0.load();
         FIGURES.iter().try_for_each(|(variable, kind, name, help)| {
@@ -103,9 +103,9 @@ impl Collector for Shown {
     }
 }
 
-impl Figures {
+impl ServerMetrics {
     pub fn new(layout: Layout, password: Secret, registry: &mut Registry) -> Self {
-        let shown = Shown::default();
+        let shown = MetricsCollector::default();
         let registry = registry.sub_registry_with_prefix("vt_mysqld");
         registry.register_collector(Box::new(shown.clone()));
         Self {

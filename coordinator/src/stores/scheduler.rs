@@ -12,7 +12,7 @@ use vt_proto::{
     ids::{ReplicaSetName, StoreName},
 };
 
-use super::{Stores, apart, chores::Busy};
+use super::{Stores, apart, maintenance::Busy};
 use crate::{metrics::Metrics, node::NodeStatus};
 
 const TICK: Duration = Duration::from_millis(500);
@@ -22,33 +22,33 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const AT_ONCE_MAX: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Chore {
+enum StoreTask {
     Topology(StoreName),
     Stock(ReplicaSetName),
     Sweep(ReplicaSetName),
 }
 
-impl Chore {
+impl StoreTask {
     /// The pause after a success while no record changes, the pause after a failure, and the time limit.
     fn times(&self) -> (Duration, Duration, Duration) {
         match self {
-            Chore::Topology(_) => (HOUR, MINUTE / 4, 5 * MINUTE),
-            Chore::Stock(_) => (10 * MINUTE, MINUTE / 4, 10 * MINUTE),
-            Chore::Sweep(_) => (12 * HOUR, 10 * MINUTE, 2 * HOUR),
+            StoreTask::Topology(_) => (HOUR, MINUTE / 4, 5 * MINUTE),
+            StoreTask::Stock(_) => (10 * MINUTE, MINUTE / 4, 10 * MINUTE),
+            StoreTask::Sweep(_) => (12 * HOUR, 10 * MINUTE, 2 * HOUR),
         }
     }
 
     async fn run(self, stores: Arc<Stores>) -> anyhow::Result<()> {
         match &self {
-            Chore::Topology(name) => stores.save_topology(name).await,
-            Chore::Stock(set) => stores.take_stock(set).await,
-            Chore::Sweep(set) => stores.collect_and_check(set).await,
+            StoreTask::Topology(name) => stores.save_topology(name).await,
+            StoreTask::Stock(set) => stores.take_stock(set).await,
+            StoreTask::Sweep(set) => stores.collect_and_check(set).await,
         }
     }
 }
 
 /// Where a chore stands.
-struct Turn {
+struct TaskSchedule {
     /// Of the records for which it ran last.
     revision: Revision,
     earliest: Instant,
@@ -58,9 +58,9 @@ struct Turn {
 }
 
 #[derive(Default)]
-struct Keeper {
-    turns: BTreeMap<Chore, Turn>,
-    running: JoinSet<(Chore, anyhow::Result<()>)>,
+struct Scheduler {
+    turns: BTreeMap<StoreTask, TaskSchedule>,
+    running: JoinSet<(StoreTask, anyhow::Result<()>)>,
     /// Up to this revision the records had no store.
     idle_at: Option<Revision>,
     /// When this changes, the metrics of the deleted one must go, or its backups would seem overdue.
@@ -69,25 +69,25 @@ struct Keeper {
 
 /// Runs as long as the coordinator does.
 pub async fn keep(stores: Arc<Stores>, metrics: Arc<Metrics>) {
-    let mut keeper = Keeper::default();
+    let mut scheduler = Scheduler::default();
     loop {
         sleep(TICK).await;
         let revision = *stores.node.changes().newest().borrow();
         if !stores.node.status().borrow().is_leader {
-            keeper = Keeper::default();
+            scheduler = Scheduler::default();
             stores.stocks().clear();
             stores.catalog.clear();
             metrics.backups.clear();
-        } else if keeper.idle_at != Some(revision) {
-            keeper.round(&stores, &metrics, revision).await;
+        } else if scheduler.idle_at != Some(revision) {
+            scheduler.round(&stores, &metrics, revision).await;
         }
     }
 }
 
-impl Keeper {
+impl Scheduler {
     async fn round(&mut self, stores: &Arc<Stores>, metrics: &Arc<Metrics>, revision: Revision) {
-        while let Some(Ok((chore, outcome))) = self.running.try_join_next() {
-            self.ended(&chore, outcome);
+        while let Some(Ok((task, outcome))) = self.running.try_join_next() {
+            self.ended(&task, outcome);
         }
         let (known, measured) = (stores.clone(), metrics.clone());
         let look = move |core: &Core, status: &NodeStatus| {
@@ -116,41 +116,41 @@ impl Keeper {
         self.idle_at = names.is_empty().then_some(revision);
         let mut chores: BTreeMap<_, _> = names
             .into_iter()
-            .map(|it| (Chore::Topology(it), revision))
+            .map(|it| (StoreTask::Topology(it), revision))
             .collect();
         for (set, store, revision) in sets {
             let problem = [
-                Chore::Stock(set.clone()),
-                Chore::Topology(store),
-                Chore::Sweep(set.clone()),
+                StoreTask::Stock(set.clone()),
+                StoreTask::Topology(store),
+                StoreTask::Sweep(set.clone()),
             ]
             .iter()
             .find_map(|it| self.turns.get(it)?.problem.clone());
             stores.stocks().entry(set.clone()).or_default().problem = problem;
             chores.extend([
-                (Chore::Stock(set.clone()), revision),
-                (Chore::Sweep(set), Revision::ZERO),
+                (StoreTask::Stock(set.clone()), revision),
+                (StoreTask::Sweep(set), Revision::ZERO),
             ]);
         }
         if self.turns.keys().any(|it| !chores.contains_key(it)) {
             self.turns.retain(|it, _| chores.contains_key(it));
             metrics.backups.clear();
         }
-        for (chore, revision) in chores {
-            self.start_if_due(stores, chore, revision);
+        for (task, revision) in chores {
+            self.start_if_due(stores, task, revision);
         }
     }
 
-    fn start_if_due(&mut self, stores: &Arc<Stores>, chore: Chore, revision: Revision) {
-        let (now, (_, retry, limit)) = (Instant::now(), chore.times());
-        let first = Turn {
+    fn start_if_due(&mut self, stores: &Arc<Stores>, task: StoreTask, revision: Revision) {
+        let (now, (_, retry, limit)) = (Instant::now(), task.times());
+        let first = TaskSchedule {
             revision: Revision::ZERO,
             earliest: now,
             latest: now + retry,
             running_since: None,
             problem: None,
         };
-        let turn = self.turns.entry(chore.clone()).or_insert(first);
+        let turn = self.turns.entry(task.clone()).or_insert(first);
         let due = if turn.revision == revision {
             turn.latest
         } else {
@@ -160,22 +160,22 @@ impl Keeper {
             return;
         }
         let alike = self.turns.iter().filter(|(it, turn)| {
-            turn.running_since.is_some() && discriminant(*it) == discriminant(&chore)
+            turn.running_since.is_some() && discriminant(*it) == discriminant(&task)
         });
         if alike.count() < AT_ONCE_MAX
-            && let Some(turn) = self.turns.get_mut(&chore)
+            && let Some(turn) = self.turns.get_mut(&task)
         {
             (turn.revision, turn.running_since) = (revision, Some(now));
-            let work = apart(limit, Box::pin(chore.clone().run(stores.clone())));
-            self.running.spawn(async move { (chore, work.await) });
+            let work = apart(limit, Box::pin(task.clone().run(stores.clone())));
+            self.running.spawn(async move { (task, work.await) });
         }
     }
 
-    fn ended(&mut self, chore: &Chore, outcome: anyhow::Result<()>) {
-        let Some(turn) = self.turns.get_mut(chore) else {
+    fn ended(&mut self, task: &StoreTask, outcome: anyhow::Result<()>) {
+        let Some(turn) = self.turns.get_mut(task) else {
             return;
         };
-        let (now, (period, retry, _)) = (Instant::now(), chore.times());
+        let (now, (period, retry, _)) = (Instant::now(), task.times());
         let took = turn
             .running_since
             .take()
@@ -187,7 +187,7 @@ impl Keeper {
             Err(error) => Some(format!("{error:#}")),
         };
         if problem.is_some() && problem != turn.problem {
-            tracing::warn!(?chore, problem, "maintenance of a backup store has failed");
+            tracing::warn!(chore = ?task, problem, "maintenance of a backup store has failed");
         }
         // A large topology or archive is gone through less often.
         turn.earliest = now + took * 4;
@@ -203,16 +203,16 @@ mod tests {
     #[test]
     fn a_failed_sweep_is_a_problem_and_one_that_has_to_wait_is_not() {
         let set: ReplicaSetName = "main".parse().unwrap();
-        let (chore, now) = (Chore::Sweep(set.clone()), Instant::now());
-        let turn = Turn {
+        let (task, now) = (StoreTask::Sweep(set.clone()), Instant::now());
+        let turn = TaskSchedule {
             revision: Revision::ZERO,
             earliest: now,
             latest: now,
             running_since: None,
             problem: None,
         };
-        let mut keeper = Keeper::default();
-        keeper.turns.insert(chore.clone(), turn);
+        let mut scheduler = Scheduler::default();
+        scheduler.turns.insert(task.clone(), turn);
         let busy = || anyhow::Error::new(Busy(set.clone()));
         for (outcome, problem) in [
             (Err(busy()), None),
@@ -221,8 +221,8 @@ mod tests {
             (Ok(()), None),
         ] {
             let is_done = outcome.is_ok();
-            keeper.ended(&chore, outcome);
-            let turn = &keeper.turns[&chore];
+            scheduler.ended(&task, outcome);
+            let turn = &scheduler.turns[&task];
             assert_eq!(turn.problem.as_deref(), problem);
             assert_eq!(turn.latest - turn.earliest > HOUR, is_done);
         }

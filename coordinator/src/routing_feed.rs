@@ -24,14 +24,14 @@ const SMALL_BYTES: usize = 64 << 10;
 
 /// One message, and where its receiver is then.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct FeedMessage {
     pub to: RoutingVersion,
     pub update: wire::RoutingUpdate,
 }
 
 /// The newest state and the changes before it.
 #[derive(Default)]
-pub struct News {
+pub struct RoutingFeed {
     inner: Mutex<Inner>,
     /// The whole state, encoded; taken longer than `inner`, by those who read.
     full: Mutex<Option<Full>>,
@@ -41,14 +41,14 @@ pub struct News {
 #[derive(Default)]
 struct Inner {
     current: Option<Arc<RoutingSnapshot>>,
-    window: VecDeque<Step>,
+    window: VecDeque<EncodedDelta>,
     window_bytes: usize,
     /// What leads to the newest version from another that many are at.
-    merged: Option<Step>,
+    merged: Option<EncodedDelta>,
 }
 
 #[derive(Clone)]
-struct Step {
+struct EncodedDelta {
     delta: Arc<RoutingDelta>,
     body: Bytes,
 }
@@ -59,14 +59,14 @@ struct Full {
     body: Bytes,
 }
 
-impl Step {
+impl EncodedDelta {
     fn of(delta: Arc<RoutingDelta>) -> Self {
         let body = wire::RoutingDelta::from(&*delta).encode_to_vec().into();
         Self { delta, body }
     }
 
-    fn piece(&self) -> Piece {
-        Piece {
+    fn piece(&self) -> FeedMessage {
+        FeedMessage {
             to: self.delta.to,
             update: wire::RoutingUpdate {
                 update: Some(Update::Delta(self.body.clone())),
@@ -83,8 +83,8 @@ impl Full {
         }
     }
 
-    fn piece(&self) -> Piece {
-        Piece {
+    fn piece(&self) -> FeedMessage {
+        FeedMessage {
             to: self.version,
             update: wire::RoutingUpdate {
                 update: Some(Update::Full(self.body.clone())),
@@ -93,7 +93,7 @@ impl Full {
     }
 }
 
-impl News {
+impl RoutingFeed {
     /// The newest state.
     pub fn current(&self) -> Option<Arc<RoutingSnapshot>> {
         self.lock().current.clone()
@@ -117,7 +117,7 @@ impl News {
             let delta = delta.filter(|delta| delta.from == current.version);
             let delta =
                 delta.unwrap_or_else(|| Arc::new(RoutingDelta::between(current, &snapshot)));
-            inner.push(Step::of(delta));
+            inner.push(EncodedDelta::of(delta));
         }
         inner.current = Some(snapshot);
         drop(inner);
@@ -125,7 +125,7 @@ impl News {
     }
 
     /// What leads on from a version: the changes since, or the whole state. None where there is nothing newer.
-    pub fn next(&self, after: Option<RoutingVersion>) -> Option<Piece> {
+    pub fn next(&self, after: Option<RoutingVersion>) -> Option<FeedMessage> {
         let current = {
             let mut inner = self.lock();
             let current = inner.current.clone()?;
@@ -170,7 +170,7 @@ impl News {
 }
 
 impl Inner {
-    fn push(&mut self, step: Step) {
+    fn push(&mut self, step: EncodedDelta) {
         self.window_bytes += step.body.len();
         self.window.push_back(step);
         self.merged = None;
@@ -194,7 +194,7 @@ impl Inner {
     }
 
     /// All changes since that version as one.
-    fn since(&mut self, from: RoutingVersion) -> Option<Step> {
+    fn since(&mut self, from: RoutingVersion) -> Option<EncodedDelta> {
         let position = self.position(from)?;
         if position + 1 == self.window.len() {
             return self.window.back().cloned();
@@ -207,7 +207,7 @@ impl Inner {
             return Some(merged.clone());
         }
         let deltas = self.window.range(position..).map(|step| &*step.delta);
-        let step = Step::of(Arc::new(RoutingDelta::merged(deltas)?));
+        let step = EncodedDelta::of(Arc::new(RoutingDelta::merged(deltas)?));
         self.merged = Some(step.clone());
         Some(step)
     }
@@ -255,18 +255,18 @@ mod tests {
         })
     }
 
-    fn publish(news: &News, from: Option<u64>, revision: u64, sets: u64) {
+    fn publish(feed: &RoutingFeed, from: Option<u64>, revision: u64, sets: u64) {
         let snapshot = snapshot(revision, sets);
         let delta = from.map(|from| {
             let from = self::snapshot(from, sets);
             Arc::new(RoutingDelta::between(&from, &snapshot))
         });
-        news.take(RoutingUpdate { snapshot, delta });
+        feed.take(RoutingUpdate { snapshot, delta });
     }
 
     /// A reader that takes one piece; whether it was the whole state.
-    fn read(news: &News, known: &mut Option<RoutingSnapshot>) -> Option<bool> {
-        let piece = news.next(known.as_ref().map(|known| known.version))?;
+    fn read(feed: &RoutingFeed, known: &mut Option<RoutingSnapshot>) -> Option<bool> {
+        let piece = feed.next(known.as_ref().map(|known| known.version))?;
         let (is_full, next) = match piece.update.update.unwrap() {
             Update::Full(body) => {
                 let message = wire::RoutingSnapshot::decode(body).unwrap();
@@ -286,20 +286,20 @@ mod tests {
     #[test]
     fn readers_at_every_distance_come_to_the_newest() {
         let sets = 50;
-        let news = News::default();
-        assert!(news.next(None).is_none());
+        let feed = RoutingFeed::default();
+        assert!(feed.next(None).is_none());
         let mut readers = Vec::new();
         for revision in 1..=3_000_u64 {
             let before = (revision > 1).then_some(revision - 1);
-            publish(&news, before, revision, sets);
+            publish(&feed, before, revision, sets);
             if revision % 100 == 0 {
                 let mut reader = None;
-                while read(&news, &mut reader).is_some() {}
+                while read(&feed, &mut reader).is_some() {}
                 readers.push((revision, reader));
             }
         }
         for (revision, mut reader) in readers {
-            let pieces: Vec<bool> = std::iter::from_fn(|| read(&news, &mut reader)).collect();
+            let pieces: Vec<bool> = std::iter::from_fn(|| read(&feed, &mut reader)).collect();
             let in_window = revision + DELTAS_MAX as u64 >= 3_000;
             if revision == 3_000 {
                 assert!(pieces.is_empty(), "nothing newer");
@@ -318,15 +318,15 @@ mod tests {
 
     #[test]
     fn the_window_is_bounded_in_bytes_too() {
-        let news = News::default();
+        let feed = RoutingFeed::default();
         for revision in 1..=200 {
             let snapshot = snapshot(revision * 4_000, 4_000);
-            news.take(RoutingUpdate {
+            feed.take(RoutingUpdate {
                 snapshot,
                 delta: None,
             });
         }
-        let inner = news.lock();
+        let inner = feed.lock();
         assert!(inner.window_bytes <= DELTA_BYTES_MAX);
         assert!(inner.window.len() < 199);
         let bytes: usize = inner.window.iter().map(|step| step.body.len()).sum();
@@ -335,44 +335,44 @@ mod tests {
 
     #[test]
     fn versions_never_go_back_and_a_gap_is_bridged() {
-        let news = News::default();
-        publish(&news, None, 5, 10);
-        publish(&news, Some(3), 4, 10);
-        assert_eq!(*news.current().unwrap(), *snapshot(5, 10));
+        let feed = RoutingFeed::default();
+        publish(&feed, None, 5, 10);
+        publish(&feed, Some(3), 4, 10);
+        assert_eq!(*feed.current().unwrap(), *snapshot(5, 10));
         let mut reader = None;
-        assert_eq!(read(&news, &mut reader), Some(true));
+        assert_eq!(read(&feed, &mut reader), Some(true));
         // The next leader leads on from what was never heard here.
-        publish(&news, Some(7), 9, 10);
-        assert_eq!(read(&news, &mut reader), Some(false));
+        publish(&feed, Some(7), 9, 10);
+        assert_eq!(read(&feed, &mut reader), Some(false));
         assert_eq!(reader.unwrap(), *snapshot(9, 10));
         // Who knows more than this member waits until it knows as much.
         let ahead = RoutingVersion {
             revision: Revision(11),
             health: 0,
         };
-        assert!(news.next(Some(ahead)).is_none());
+        assert!(feed.next(Some(ahead)).is_none());
     }
 
     /// Another leader told it of what never came here; what is kept of the whole state is older than that.
     #[test]
     fn who_knows_more_than_what_is_kept_is_not_taken_back() {
-        let news = News::default();
-        publish(&news, None, 1, 10);
-        assert_eq!(read(&news, &mut None), Some(true));
-        publish(&news, Some(1), 9, 10);
+        let feed = RoutingFeed::default();
+        publish(&feed, None, 1, 10);
+        assert_eq!(read(&feed, &mut None), Some(true));
+        publish(&feed, Some(1), 9, 10);
         let mut reader = Some((*snapshot(5, 10)).clone());
-        assert_eq!(read(&news, &mut reader), Some(true));
+        assert_eq!(read(&feed, &mut reader), Some(true));
         assert_eq!(reader.unwrap(), *snapshot(9, 10));
     }
 
     #[test]
     fn the_whole_state_is_encoded_once_for_many() {
-        let news = News::default();
-        publish(&news, None, 1, 10);
+        let feed = RoutingFeed::default();
+        publish(&feed, None, 1, 10);
         let bodies: Vec<Bytes> = (2..5)
             .map(|revision| {
-                let piece = news.next(None).unwrap();
-                publish(&news, Some(revision - 1), revision, 10);
+                let piece = feed.next(None).unwrap();
+                publish(&feed, Some(revision - 1), revision, 10);
                 match piece.update.update.unwrap() {
                     Update::Full(body) => body,
                     Update::Delta(_) => panic!("a reader without a version gets the whole"),

@@ -15,14 +15,14 @@ const CALM: u32 = 8;
 
 /// What mysqld was told to take in place of what was configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Widened {
+pub(super) struct RaisedLimit {
     configured: u32,
     now: u32,
 }
 
 /// What is to be done about so many connections, where mysqld takes `max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum LimitChange {
     Nothing,
     /// There is no room: as many more than configured as are not clients'.
     Widen {
@@ -33,27 +33,29 @@ enum Turn {
     },
 }
 
-fn turn(widened: Option<Widened>, connected: u32, max: u32) -> Turn {
+fn limit_change(widened: Option<RaisedLimit>, connected: u32, max: u32) -> LimitChange {
     // Somebody else has set it since: that is what is configured now.
     let widened = widened.filter(|it| it.now == max);
     let configured = widened.map_or(max, |it| it.configured);
     match widened {
-        _ if connected >= max => Turn::Widen { configured },
-        Some(_) if connected.saturating_add(CALM) < configured => Turn::Narrow { configured },
-        _ => Turn::Nothing,
+        _ if connected >= max => LimitChange::Widen { configured },
+        Some(_) if connected.saturating_add(CALM) < configured => {
+            LimitChange::Narrow { configured }
+        }
+        _ => LimitChange::Nothing,
     }
 }
 
 /// Keeps the door open. `connections` are those that are there, and how many mysqld takes.
 pub(super) async fn keep(
     conn: &mut AdminConn,
-    widened: &mut Option<Widened>,
+    widened: &mut Option<RaisedLimit>,
     (connected, max): (u32, u32),
 ) -> Result<(), AdminError> {
-    let (configured, now) = match turn(*widened, connected, max) {
-        Turn::Nothing => return Ok(()),
-        Turn::Narrow { configured } => (configured, configured),
-        Turn::Widen { configured } => {
+    let (configured, now) = match limit_change(*widened, connected, max) {
+        LimitChange::Nothing => return Ok(()),
+        LimitChange::Narrow { configured } => (configured, configured),
+        LimitChange::Widen { configured } => {
             let own: Vec<u32> = conn.rows(&format!("{OWN} AND NOT ({IS_CLIENT})")).await?;
             let own = own.first().copied().unwrap_or_default();
             (configured, configured.saturating_add(own))
@@ -63,7 +65,7 @@ pub(super) async fn keep(
         conn.execute(&format!("SET GLOBAL max_connections = {now}"))
             .await?;
     }
-    *widened = (now != configured).then_some(Widened { configured, now });
+    *widened = (now != configured).then_some(RaisedLimit { configured, now });
     Ok(())
 }
 
@@ -80,22 +82,22 @@ mod tests {
 
     #[test]
     fn what_was_configured_comes_back() {
-        let wide = Some(Widened {
+        let wide = Some(RaisedLimit {
             configured: 100,
             now: 105,
         });
         for (widened, connected, max, expected) in [
-            (None, 50, 100, Turn::Nothing),
-            (None, 100, 100, Turn::Widen { configured: 100 }),
-            (wide, 106, 105, Turn::Widen { configured: 100 }),
-            (wide, 99, 105, Turn::Nothing),
-            (wide, 80, 105, Turn::Narrow { configured: 100 }),
+            (None, 50, 100, LimitChange::Nothing),
+            (None, 100, 100, LimitChange::Widen { configured: 100 }),
+            (wide, 106, 105, LimitChange::Widen { configured: 100 }),
+            (wide, 99, 105, LimitChange::Nothing),
+            (wide, 80, 105, LimitChange::Narrow { configured: 100 }),
             // An operator wants more.
-            (wide, 80, 500, Turn::Nothing),
-            (wide, 500, 500, Turn::Widen { configured: 500 }),
+            (wide, 80, 500, LimitChange::Nothing),
+            (wide, 500, 500, LimitChange::Widen { configured: 500 }),
         ] {
             assert_eq!(
-                turn(widened, connected, max),
+                limit_change(widened, connected, max),
                 expected,
                 "{widened:?} {connected}"
             );
@@ -110,7 +112,7 @@ mod tests {
             .carry_out(&["SET GLOBAL max_connections = 20, GLOBAL max_user_connections = 0"])
             .await;
         let mut widened = None;
-        let mut count = async |widened: &mut Option<Widened>| {
+        let mut count = async |widened: &mut Option<RaisedLimit>| {
             let now = "SELECT CONCAT(variable_value, ' ', @@max_connections) FROM performance_schema.global_status \
                  WHERE variable_name = 'Threads_connected'";
             let text = value(&mut admin, now).await;

@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// The group of this member, as it was found.
 #[derive(Debug)]
-pub struct Found {
+pub struct FoundGroup {
     pub cluster_id: String,
     /// What it begins with; None: a leader brings it.
     pub first: Option<State>,
@@ -54,7 +54,7 @@ pub fn introduction(config: &Config, directory_id: &str) -> Introduction {
 }
 
 /// Asks until it is clear to which group this member belongs. Says in the log what it waits for.
-pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<Found> {
+pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<FoundGroup> {
     let mut told = String::new();
     loop {
         let (answers, leaders) = ask_all(me, dialer).await;
@@ -64,7 +64,7 @@ pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<Found> {
                 coordinators,
             } => {
                 info!(cluster_id, "forming a new group");
-                return Ok(Found {
+                return Ok(FoundGroup {
                     first: Some(State::first(cluster_id.clone(), FIRST_INDEX, coordinators)),
                     cluster_id,
                     contacts: me.members.clone(),
@@ -88,14 +88,18 @@ pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<Found> {
     }
 }
 
-fn follow(me: &Introduction, cluster_id: String, answers: &BTreeMap<u64, Option<Answer>>) -> Found {
+fn follow(
+    me: &Introduction,
+    cluster_id: String,
+    answers: &BTreeMap<u64, Option<Answer>>,
+) -> FoundGroup {
     info!(cluster_id, "this member joins its group");
     let mut contacts = me.members.clone();
     let groups = answers.values().flatten().filter_map(|a| a.group.as_ref());
     for coordinator in groups.flat_map(|group| &group.coordinators) {
         contacts.insert(coordinator.id, coordinator.address.clone());
     }
-    Found {
+    FoundGroup {
         cluster_id,
         first: None,
         contacts,

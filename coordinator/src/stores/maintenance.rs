@@ -1,4 +1,4 @@
-//! The leader's maintenance tasks in a store. `keeper` schedules them.
+//! The leader's maintenance tasks in a store. `scheduler` schedules them.
 
 use std::time::Duration;
 
