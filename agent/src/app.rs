@@ -25,7 +25,7 @@ use vt_proto::{
 };
 use vt_router::{
     Router, RouterHandle, Tracing,
-    elsewhere::{Elsewhere, asking},
+    elsewhere::{Elsewhere, Questions, asking},
     net::server_tls::ServerTls,
     spans,
     topology::Topology,
@@ -38,10 +38,7 @@ use vt_tls::{
     role::Role,
 };
 
-use self::{
-    connections::{Connections, Supervised},
-    health::Health,
-};
+use self::health::Health;
 use crate::{
     config::{self, Config},
     guard::lock_alone,
@@ -59,16 +56,19 @@ use crate::{
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
     tasks::{Runner, replay::Archives},
     uplink::{
-        report::TaskLine,
+        Connections,
+        desired::Arrival,
+        report::{TaskLine, Uplink},
+        router_link::RouterLink,
         routing::{Publish, RoutingWatch, load},
         saved_desired::SavedDesired,
     },
 };
 
-mod connections;
 pub mod files;
 mod health;
 mod pending_passwords;
+mod tablet;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -85,7 +85,9 @@ const PORT_LOOK_PAUSE: Duration = Duration::from_millis(20);
 pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     prepare_directory(&config.data_dir)?;
     let _lock = take_lock(&config.data_dir)?;
-    check_router_port(&config).await?;
+    if let Some(section) = &config.router {
+        refuse_taken(section.listen).await?;
+    }
     let cancel = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
@@ -109,13 +111,10 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     )
     .await
     .context("cannot start the supervisor of mysqld")?;
-    let (topology, kept) = kept_topology(&config.data_dir);
-    if let Some(kept) = &kept {
-        shared.cluster_id.send_replace(kept.cluster_id.clone());
-    }
+    let (topology, kept) = kept_topology(&config.data_dir, &shared);
     let (elsewhere, questions) = asking();
     let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
-    let archives = shared.archives(&config, &config_path)?;
+    let archives = tablet::archives(&config, &config_path, &shared.tasks)?;
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
@@ -124,7 +123,8 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let rows = row_checker(&config, &shared, handle)?;
     if let Some((handle, _, known)) = &supervised {
         shared.learn_cluster_id(known);
-        shared.start_tablet(own, handle, (&topology, &snapshots), (&cancel, &mut tasks))?;
+        let (parts, routing) = ((handle, &shared.tasks), (&topology, &snapshots));
+        tablet::start(own, parts, routing, (&cancel, &mut tasks))?;
     }
     let health = Health::new(handle, router.as_ref(), &shared, &mut registry);
     let parts = (health, handle, rows);
@@ -133,8 +133,8 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     let registry = Arc::new(registry);
     let inspector = Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
     let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
-    let link = (name(&config), questions);
-    shared.start_streams(supervised.as_ref(), link, requests, (&cancel, &mut tasks));
+    let (streams, link) = ((&shared, supervised.as_ref()), (name(&config), questions));
+    start_streams(streams, link, requests, (&cancel, &mut tasks));
     // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
     let publish = RoutingPublisher(topology.clone(), snapshots);
     let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
@@ -153,13 +153,6 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     announce(&started);
     wait_for_signal().await?;
     stop(router, cancel, tasks).await;
-    Ok(())
-}
-
-async fn check_router_port(config: &Config) -> anyhow::Result<()> {
-    if let Some(section) = &config.router {
-        refuse_taken(section.listen).await?;
-    }
     Ok(())
 }
 
@@ -241,14 +234,11 @@ fn routing_watch(
     known: Option<Arc<RoutingSnapshot>>,
 ) -> RoutingWatch<RoutingPublisher> {
     RoutingWatch {
-        coordinators: shared.coordinators.clone(),
-        tls: shared.tls.clone(),
+        shared: shared.clone(),
         data_dir: config.data_dir.clone(),
         known,
         router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),
-        cluster_id: shared.cluster_id.clone(),
         publish,
-        connected: shared.connected.clone(),
     }
 }
 
@@ -262,12 +252,16 @@ fn name(config: &Config) -> String {
 }
 
 /// What the router serves from until a coordinator answers: the snapshot that an earlier life kept, if there is one.
-fn kept_topology(data_dir: &Path) -> (Topology, Option<Arc<RoutingSnapshot>>) {
+fn kept_topology(
+    data_dir: &Path,
+    shared: &Connections,
+) -> (Topology, Option<Arc<RoutingSnapshot>>) {
     let topology = Topology::default();
     let kept = load(data_dir).map(Arc::new);
     if let Some(kept) = &kept {
         tracing::info!(revision = %kept.version.revision, "serving from the saved routing snapshot until a coordinator answers");
         topology.publish(kept.clone());
+        shared.cluster_id.send_replace(kept.cluster_id.clone());
     }
     (topology, kept)
 }
@@ -315,6 +309,34 @@ impl Publish for RoutingPublisher {
         });
         self.0.publish(snapshot);
     }
+}
+
+/// A running supervisor, where it receives desired states, and the cluster id that it has stored.
+type Supervised = (Handle, watch::Sender<Option<Arrival>>, String);
+
+/// Starts the streams that carry requests: the tablet's, if there is one, and the routers'.
+fn start_streams(
+    (shared, supervised): (&Connections, Option<&Supervised>),
+    (router, questions): (String, Questions),
+    requests: Arc<Dispatcher>,
+    (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
+) {
+    if let Some((handle, arrivals, _)) = supervised {
+        let uplink = Uplink {
+            shared: shared.clone(),
+            reports: handle.reports.clone(),
+            arrivals: arrivals.clone(),
+            requests: requests.clone(),
+        };
+        tasks.spawn(uplink.run(cancel.clone()));
+    }
+    let link = RouterLink {
+        shared: shared.clone(),
+        router,
+        questions,
+        requests,
+    };
+    tasks.spawn(link.run(supervised.is_some(), cancel.clone()));
 }
 
 async fn start_supervisor(

@@ -6,11 +6,18 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use rand::seq::SliceRandom;
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use vt_proto::{
     cluster::{Kinship, kinship},
+    topology::Endpoint,
     wire::{SessionAnswer, SessionQuestion},
 };
+use vt_tls::live::Live;
+
+use self::report::TaskLine;
+use crate::config::Config;
 
 pub mod desired;
 pub mod leader;
@@ -18,6 +25,42 @@ pub mod report;
 pub mod router_link;
 pub mod routing;
 pub mod saved_desired;
+
+/// What this agent's lines to the coordinators have in common.
+#[derive(Clone, Default)]
+pub struct Connections {
+    /// In the order in which this agent tries them.
+    pub coordinators: Vec<Endpoint>,
+    /// None: plaintext.
+    pub tls: Option<Live>,
+    /// The cluster that it belongs to; empty before the first contact.
+    pub cluster_id: watch::Sender<String>,
+    /// Whether a leader listens.
+    pub connected: watch::Sender<bool>,
+    /// The connection of the tablet to the leader.
+    pub leader: watch::Sender<Option<Channel>>,
+    pub tasks: TaskLine,
+}
+
+impl Connections {
+    pub fn new(config: &Config, tls: Option<Live>) -> Self {
+        let mut coordinators = config.coordinators.clone();
+        coordinators.shuffle(&mut rand::rng());
+        Self {
+            coordinators,
+            tls,
+            ..Self::default()
+        }
+    }
+
+    /// The router may have heard of a newer group than its tablet.
+    pub fn learn_cluster_id(&self, of_tablet: &str) {
+        if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
+        {
+            self.cluster_id.send_replace(of_tablet.to_owned());
+        }
+    }
+}
 
 /// The stream on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

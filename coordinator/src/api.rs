@@ -74,6 +74,19 @@ const SESSIONS_BYTES_MAX: usize = 4 << 20;
 /// A router asks with two short texts.
 const WATCH_BYTES_MAX: usize = 4 << 10;
 
+/// Serves the three streams that an agent opens: `agent`, `routing` and `router_link`.
+#[derive(Clone)]
+struct AgentServices {
+    node: Handle,
+    streams: Arc<Streams>,
+    routers: Arc<routers::Routers>,
+    workflows: workflows::Workflows,
+    deadlocks: deadlocks::DeadlockSearch,
+    leadership: Leadership,
+    /// Ends all streams.
+    stop: CancellationToken,
+}
+
 /// All services but the transport of raft. `stop` ends the long streams, so that the server can end.
 pub fn routes(
     node: &Handle,
@@ -92,23 +105,18 @@ pub fn routes(
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
     let workflows = workflows::Workflows::new(node.clone(), streams.clone(), routers.clone());
-    let leadership = Leadership::of(node);
-    let uplink = AgentUplinkServer::new(agent::Uplink {
+    let for_agents = AgentServices {
         node: node.clone(),
         streams,
-        leadership: leadership.clone(),
-        stop: stop.clone(),
-    });
-    let routing = routing::Watches::new(node.clone(), leadership.clone(), stop.clone());
-    let routing = RoutingServer::new(routing);
-    let routers = RouterLinkServer::new(router_link::Links {
-        node: node.clone(),
-        workflows: workflows.clone(),
         routers,
+        workflows: workflows.clone(),
         deadlocks: Default::default(),
-        leadership,
+        leadership: Leadership::of(node),
         stop: stop.clone(),
-    });
+    };
+    let uplink = AgentUplinkServer::new(for_agents.clone());
+    let routing = RoutingServer::new(for_agents.clone());
+    let routers = RouterLinkServer::new(for_agents);
     let workflows = WorkflowsServer::new(workflows);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)

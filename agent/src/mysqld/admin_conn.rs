@@ -6,7 +6,7 @@
 use std::{path::Path, time::Duration};
 
 use mysql_async::{
-    Conn, OptsBuilder, Params, Row, TxOpts,
+    Conn, OptsBuilder, Row, TxOpts,
     prelude::{FromRow, Queryable},
 };
 use tokio::time::timeout;
@@ -110,20 +110,6 @@ impl AdminConn {
     ) -> Result<(), AdminError> {
         self.limited(statement, limit, async |conn| {
             conn.query_drop(statement).await
-        })
-        .await
-    }
-
-    /// Carries out a statement with parameters, which never appear in errors.
-    pub async fn execute_with(
-        &mut self,
-        statement: &str,
-        parameters: impl Into<Params> + Send,
-        limit: Duration,
-    ) -> Result<(), AdminError> {
-        let parameters = parameters.into();
-        self.limited(statement, limit, async |conn| {
-            conn.exec_drop(statement, parameters).await
         })
         .await
     }

@@ -1,7 +1,7 @@
 //! The agent's stream to the leader: sends reports five times a second, and urgent changes immediately, and passes on
 //! the messages that it receives.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, transport::Channel};
+use tonic::Status;
 use vt_proto::{
     report::{Replication, Report},
     task::TaskReports,
@@ -19,10 +19,9 @@ use vt_proto::{
         agent_uplink_client::AgentUplinkClient,
     },
 };
-use vt_tls::live::Live;
 
 use super::{
-    RequestHandler, Stream,
+    Connections, RequestHandler, Stream,
     desired::{Arrival, read},
     leader::{LeaderSearch, dial, open},
     learn,
@@ -79,109 +78,88 @@ impl TaskLine {
 
 /// The line of one tablet.
 pub struct Uplink {
-    /// In the order in which this agent tries them.
-    pub coordinators: Vec<Endpoint>,
-    /// None: plaintext.
-    pub tls: Option<Live>,
+    pub shared: Connections,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub arrivals: watch::Sender<Option<Arrival>>,
-    pub tasks: TaskLine,
-    /// The cluster that the tablet belongs to; empty before the first contact.
-    pub cluster_id: watch::Sender<String>,
-    /// Whether a leader listens.
-    pub connected: watch::Sender<bool>,
-    /// The connection to it, for what else goes that way.
-    pub leader: watch::Sender<Option<Channel>>,
     pub requests: Arc<dyn RequestHandler>,
 }
 
 impl Uplink {
     /// Keeps the line up until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut search = LeaderSearch::new(self.coordinators.clone(), 0);
-        tokio::select! {
-            () = cancel.cancelled() => {}
-            () = async {
-                loop {
-                    let member = search.next().await;
-                    let ended = self.run_stream(&member, &mut search).await;
-                    self.leader.send_replace(None);
-                    let was_up = self.connected.send_if_modified(|is| std::mem::replace(is, false));
-                    if was_up {
-                        sleep_until(Instant::now() + SPREAD.mul_f64(rand::random())).await;
-                    }
-                    tracing::debug!(member = %member.host, port = member.port, %ended, "the connection to the coordinator ended");
-                    search.failed(Some(&ended));
+        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
+        let connecting = async {
+            loop {
+                let member = search.next().await;
+                let Err(ended) = self.run_stream(&member, &mut search).await;
+                self.shared.leader.send_replace(None);
+                let was_up = self
+                    .shared
+                    .connected
+                    .send_if_modified(|is| std::mem::replace(is, false));
+                if was_up {
+                    sleep_until(Instant::now() + SPREAD.mul_f64(rand::random())).await;
                 }
-            } => {}
-        }
+                tracing::debug!(member = %member.host, port = member.port, %ended, "the connection to the coordinator ended");
+                search.failed(Some(&ended));
+            }
+        };
+        cancel.run_until_cancelled(connecting).await;
     }
 
     /// One stream, from its opening to its end.
-    async fn run_stream(&mut self, member: &Endpoint, search: &mut LeaderSearch) -> Status {
-        let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
-            Ok(channel) => channel,
-            Err(status) => return status,
-        };
+    async fn run_stream(
+        &mut self,
+        member: &Endpoint,
+        search: &mut LeaderSearch,
+    ) -> Result<Infallible, Status> {
+        let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
         // The first report goes with the opening: the leader answers only to somebody it knows.
         let mut pace = Pace::default();
-        if let Err(status) = self.send_due(&outbox, &mut pace) {
-            return status;
-        }
+        self.send_due(&outbox, &mut pace)?;
         let mut client =
             AgentUplinkClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.attach(ReceiverStream::new(stream));
-        let mut inbox = match open("the stream", opening).await {
-            Ok(inbox) => inbox,
-            Err(status) => return status,
-        };
+        let mut inbox = open("the stream", opening).await?;
         let mut greeted = false;
         loop {
             let due = pace.due();
             tokio::select! {
-                message = inbox.message() => match message {
-                    Ok(Some(mut message)) => {
-                        if !greeted {
-                            greeted = true;
-                            search.succeeded(member);
-                            tracing::info!(member = %member.host, port = member.port, "connected to the leading coordinator");
-                            self.connected.send_replace(true);
-                            self.leader.send_replace(Some(channel.clone()));
-                        }
-                        if let Some(request) = message.request.take() {
-                            self.answer(*request, false, &outbox);
-                        } else if let Some(request) = message.legacy_request.take() {
-                            self.answer(request.into(), true, &outbox);
-                        }
-                        match read(message) {
-                            Ok(Some(arrival)) => self.hand_over(arrival),
-                            Ok(None) => {}
-                            Err(error) => tracing::error!(%error, "cannot decode a desired state; upgrade this agent"),
-                        }
+                message = inbox.message() => {
+                    let mut message = message?.ok_or_else(|| Status::unavailable("the coordinator ended the stream"))?;
+                    if !greeted {
+                        greeted = true;
+                        search.succeeded(member);
+                        tracing::info!(member = %member.host, port = member.port, "connected to the leading coordinator");
+                        self.shared.connected.send_replace(true);
+                        self.shared.leader.send_replace(Some(channel.clone()));
                     }
-                    Ok(None) => return Status::unavailable("the coordinator ended the stream"),
-                    Err(status) => return status,
-                },
+                    if let Some(request) = message.request.take() {
+                        self.answer(*request, false, &outbox);
+                    } else if let Some(request) = message.legacy_request.take() {
+                        self.answer(request.into(), true, &outbox);
+                    }
+                    match read(message) {
+                        Ok(Some(arrival)) => self.hand_over(arrival),
+                        Ok(None) => {}
+                        Err(error) => tracing::error!(%error, "cannot decode a desired state; upgrade this agent"),
+                    }
+                }
                 Ok(()) = self.reports.changed() => {
-                    if pace.is_urgent(self.reports.borrow_and_update().as_deref())
-                        && let Err(status) = self.send_due(&outbox, &mut pace) {
-                        return status;
+                    if pace.is_urgent(self.reports.borrow_and_update().as_deref()) {
+                        self.send_due(&outbox, &mut pace)?;
                     }
                 }
-                () = self.tasks.urgent.notified() => pace.waits = true,
-                () = sleep_until(due) => {
-                    if let Err(status) = self.send_due(&outbox, &mut pace) {
-                        return status;
-                    }
-                }
+                () = self.shared.tasks.urgent.notified() => pace.waits = true,
+                () = sleep_until(due) => self.send_due(&outbox, &mut pace)?,
             }
         }
     }
 
     /// The supervisor hears first: a job may ask it for something that only this order allows.
     fn hand_over(&self, arrival: Arrival) {
-        learn(&self.cluster_id, &arrival.cluster_id);
+        learn(&self.shared.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();
         (goal.desired.tasks, goal.desired.workflows) = (None, None);
         // Only the leader that was given the password of a followed server knows it.
@@ -192,13 +170,13 @@ impl Uplink {
             follow.take_password_of(before);
         }
         self.arrivals.send_replace(Some(goal));
-        self.tasks.orders.send_replace(Some(arrival));
+        self.shared.tasks.orders.send_replace(Some(arrival));
     }
 
     /// From beside the stream: a disk may hang, and reports go on.
     fn answer(&self, request: SessionQuestion, is_legacy: bool, outbox: &Outbox) {
         let answering = self.requests.clone().answer(request, Stream::Tablet);
-        let (outbox, cluster_id) = (outbox.clone(), self.cluster_id.borrow().clone());
+        let (outbox, cluster_id) = (outbox.clone(), self.shared.cluster_id.borrow().clone());
         tokio::spawn(async move {
             let answer = answering.await?;
             let mut message = AgentMessage {
@@ -223,11 +201,11 @@ impl Uplink {
             return Ok(());
         };
         let report = Report {
-            differing_tables: self.tasks.differing_tables(),
-            tasks: self.tasks.reports.borrow().clone(),
-            workflows: Some(Box::new(self.tasks.workflows.borrow().clone())),
+            differing_tables: self.shared.tasks.differing_tables(),
+            tasks: self.shared.tasks.reports.borrow().clone(),
+            workflows: Some(Box::new(self.shared.tasks.workflows.borrow().clone())),
             atomic_commits: match outgoing.report.atomic_commits {
-                AtomicCommits::Unknown if *self.tasks.commits_atomically.borrow() => {
+                AtomicCommits::Unknown if *self.shared.tasks.commits_atomically.borrow() => {
                     AtomicCommits::Ready
                 }
                 other => other,
@@ -235,7 +213,7 @@ impl Uplink {
             ..outgoing.report.clone()
         };
         let message = AgentMessage {
-            cluster_id: self.cluster_id.borrow().clone(),
+            cluster_id: self.shared.cluster_id.borrow().clone(),
             report: Some(report.into()),
             knows_requests: true,
             ..AgentMessage::default()

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, oneshot},
     task::JoinSet,
     time::sleep,
 };
@@ -14,17 +14,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, transport::Channel};
 use vt_proto::{
     requests::WaitingCallers,
-    topology::Endpoint,
     wire::{
         RouterMessage, SessionAnswers, SessionQuestion, router_link_client::RouterLinkClient,
         router_message, router_order,
     },
 };
 use vt_router::elsewhere::{Question, Questions};
-use vt_tls::live::Live;
 
 use super::{
-    RequestHandler, Stream,
+    Connections, RequestHandler, Stream,
     leader::{LeaderSearch, dial, open},
     routing::MESSAGE_LENGTH_MAX,
 };
@@ -41,49 +39,29 @@ const QUESTION_BYTES_MAX: usize = 3 << 20;
 /// Requests of this router that wait for an answer. A working leader refuses them long before.
 const WAITING_MAX: usize = 4_096;
 
-/// How the leader is reached.
-pub enum Leader {
-    /// Over the connection of this host's tablet.
-    Shared(watch::Receiver<Option<Channel>>),
-    /// A router without a tablet looks for it.
-    Sought {
-        coordinators: Vec<Endpoint>,
-        tls: Option<Live>,
-    },
-}
-
 /// The line of one router.
 pub struct RouterLink {
+    pub shared: Connections,
     /// By what name others are told of this router.
     pub router: String,
-    pub cluster_id: watch::Receiver<String>,
     pub questions: Questions,
     pub requests: Arc<dyn RequestHandler>,
 }
 
 impl RouterLink {
     /// Keeps the line up until cancelled.
-    pub async fn run(mut self, leader: Leader, cancel: CancellationToken) {
-        tokio::select! {
-            () = cancel.cancelled() => {}
-            () = async {
-                match leader {
-                    Leader::Shared(channel) => self.run_beside(channel).await,
-                    Leader::Sought { coordinators, tls } => self.run_alone(coordinators, tls).await,
-                }
-            } => {}
+    pub async fn run(mut self, has_tablet: bool, cancel: CancellationToken) {
+        if has_tablet {
+            cancel.run_until_cancelled(self.run_beside()).await;
+        } else {
+            cancel.run_until_cancelled(self.run_alone()).await;
         }
     }
 
-    async fn run_beside(&mut self, mut channel: watch::Receiver<Option<Channel>>) {
-        loop {
-            let Ok(found) = channel
-                .wait_for(Option::is_some)
-                .await
-                .map(|found| found.clone())
-            else {
-                return;
-            };
+    /// A tablet has a connection to the leader already.
+    async fn run_beside(&mut self) {
+        let mut channel = self.shared.leader.subscribe();
+        while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
             if let Some(found) = found {
                 let ended = self.run_stream(found, || {}).await;
                 tracing::debug!(%ended, "the stream to the other routers ended");
@@ -92,11 +70,12 @@ impl RouterLink {
         }
     }
 
-    async fn run_alone(&mut self, coordinators: Vec<Endpoint>, tls: Option<Live>) {
-        let mut search = LeaderSearch::new(coordinators, 0);
+    /// A router without a tablet looks for the leader itself.
+    async fn run_alone(&mut self) {
+        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
         loop {
             let member = search.next().await;
-            let ended = match dial(&member, tls.as_ref(), KEEPALIVE).await {
+            let ended = match dial(&member, self.shared.tls.as_ref(), KEEPALIVE).await {
                 Ok(channel) => self.run_stream(channel, || search.succeeded(&member)).await,
                 Err(status) => status,
             };
@@ -165,7 +144,7 @@ impl RouterLink {
         what: router_message::What,
     ) -> Result<(), Status> {
         let message = RouterMessage {
-            cluster_id: self.cluster_id.borrow().clone(),
+            cluster_id: self.shared.cluster_id.borrow().clone(),
             what: Some(what),
         };
         outbox.try_send(message).map_err(|_| {

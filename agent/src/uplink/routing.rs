@@ -4,6 +4,7 @@
 //! fetched again.
 
 use std::{
+    convert::Infallible,
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -11,10 +12,7 @@ use std::{
 };
 
 use prost::Message;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use vt_proto::{
@@ -24,9 +22,9 @@ use vt_proto::{
     topology::Endpoint,
     wire::{self, WatchRoutingRequest, routing_client::RoutingClient},
 };
-use vt_tls::live::Live;
 
 use super::{
+    Connections,
     leader::{LeaderSearch, dial, open},
     learn,
 };
@@ -55,26 +53,20 @@ pub trait Publish: Send + 'static {
 
 /// The watch of one router.
 pub struct RoutingWatch<P> {
-    /// In the order in which this router tries them.
-    pub coordinators: Vec<Endpoint>,
-    /// None: plaintext.
-    pub tls: Option<Live>,
+    pub shared: Connections,
     pub data_dir: PathBuf,
     /// What an earlier life kept.
     pub known: Option<Arc<RoutingSnapshot>>,
     /// For the log of the coordinator: which router this is.
     pub router: String,
-    pub cluster_id: watch::Sender<String>,
     pub publish: P,
-    /// Whether a coordinator answers.
-    pub connected: watch::Sender<bool>,
 }
 
 impl<P: Publish> RoutingWatch<P> {
     /// Watches until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.take_revocations();
-        let mut search = LeaderSearch::new(self.coordinators.clone(), 0);
+        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
         let mut saver = Saver {
             path: self.data_dir.join(SNAPSHOT_FILE),
             kept: self.known.clone(),
@@ -85,14 +77,15 @@ impl<P: Publish> RoutingWatch<P> {
         loop {
             let stream = async {
                 let member = search.next().await;
-                let ended = self.run_stream(&member, &mut search, &mut saver).await;
+                let Err(ended) = self.run_stream(&member, &mut search, &mut saver).await;
                 (member, ended)
             };
             let (member, ended) = tokio::select! {
                 () = cancel.cancelled() => break,
                 over = stream => over,
             };
-            self.connected
+            self.shared
+                .connected
                 .send_if_modified(|is| std::mem::replace(is, false));
             tracing::debug!(member = %member.host, port = member.port, %ended, "the stream of routing updates ended");
             search.failed(Some(&ended));
@@ -107,36 +100,27 @@ impl<P: Publish> RoutingWatch<P> {
         member: &Endpoint,
         search: &mut LeaderSearch,
         saver: &mut Saver,
-    ) -> Status {
-        let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
-            Ok(channel) => channel,
-            Err(status) => return status,
-        };
+    ) -> Result<Infallible, Status> {
+        let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
         let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.watch(WatchRoutingRequest {
-            cluster_id: self.cluster_id.borrow().clone(),
+            cluster_id: self.shared.cluster_id.borrow().clone(),
             router: self.router.clone(),
             after: self.known.as_ref().map(|known| known.version.into()),
             relay: false,
         });
-        let mut inbox = match open("the stream of routing updates", opening).await {
-            Ok(inbox) => inbox,
-            Err(status) => return status,
-        };
+        let mut inbox = open("the stream of routing updates", opening).await?;
         let settled = sleep_until(Instant::now() + SETTLED);
         tokio::pin!(settled);
         let mut is_settled = false;
         loop {
             let due = saver.due.unwrap_or_else(|| Instant::now() + SAVE_PERIOD);
             let heard = tokio::select! {
-                message = inbox.message() => match message {
-                    Ok(Some(message)) => match self.take(message, saver) {
-                        Ok(()) => true,
-                        Err(status) => return status,
-                    },
-                    Ok(None) => return Status::unavailable("the coordinator ended the stream of routing updates"),
-                    Err(status) => return status,
-                },
+                message = inbox.message() => {
+                    let ended = || Status::unavailable("the coordinator ended the stream of routing updates");
+                    self.take(message?.ok_or_else(ended)?, saver)?;
+                    true
+                }
                 () = &mut settled, if !is_settled => true,
                 () = sleep_until(due) => {
                     saver.save().await;
@@ -146,7 +130,8 @@ impl<P: Publish> RoutingWatch<P> {
             if heard && !is_settled {
                 is_settled = true;
                 search.succeeded(member);
-                self.connected
+                self.shared
+                    .connected
                     .send_if_modified(|is| !std::mem::replace(is, true));
             }
         }
@@ -166,10 +151,10 @@ impl<P: Publish> RoutingWatch<P> {
                 return Err(Status::data_loss(error.to_string()));
             }
         };
-        match learn(&self.cluster_id, &snapshot.cluster_id) {
+        match learn(&self.shared.cluster_id, &snapshot.cluster_id) {
             Kinship::Same | Kinship::Newer => {}
             Kinship::Older => {
-                tracing::error!(theirs = %snapshot.cluster_id, ours = %*self.cluster_id.borrow(),
+                tracing::error!(theirs = %snapshot.cluster_id, ours = %*self.shared.cluster_id.borrow(),
                     "refused the routing state of an older coordinator group: stop its coordinators permanently");
                 return Err(Status::permission_denied(
                     "the coordinator belongs to an older group",
@@ -194,7 +179,7 @@ impl<P: Publish> RoutingWatch<P> {
 
     /// This closes the agent's connections to a coordinator whose certificate is revoked, and refuses new ones.
     fn take_revocations(&self) {
-        if let (Some(tls), Some(known)) = (&self.tls, &self.known) {
+        if let (Some(tls), Some(known)) = (&self.shared.tls, &self.known) {
             tls.revoked()
                 .replace(known.revoked.iter().cloned().collect());
         }

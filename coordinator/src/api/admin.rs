@@ -15,7 +15,7 @@ use vt_coordinator_core::{
     },
 };
 use vt_proto::{
-    convert::{parse, parse_unless_empty},
+    convert::parse_unless_empty,
     epoch::Revision,
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     wire,
@@ -25,12 +25,12 @@ use super::{
     caller, coordinators,
     definitions::{self, Change},
     error,
-    large_vschemas::{ahead, with_id},
-    lost, prepared,
+    large_vschemas::write_ahead,
+    leftover_tables, lost, prepared,
     routers::Routers,
     streams::Streams,
     users, viewers, views,
-    write::{CONFLICTS_MAX, Written, write},
+    write::{CONFLICTS_MAX, Written, answer, write},
 };
 use crate::node::{Handle, NodeStatus};
 
@@ -71,7 +71,7 @@ impl Admin {
 }
 
 fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
-    parse("keyspace", text).map_err(|error| error::of_conversion(&error))
+    error::field("keyspace", text)
 }
 
 fn replica_set_name(text: &str) -> Result<Option<ReplicaSetName>, Status> {
@@ -80,14 +80,6 @@ fn replica_set_name(text: &str) -> Result<Option<ReplicaSetName>, Status> {
 
 fn alias(field: &str, text: &str) -> Result<Option<TabletAlias>, Status> {
     parse_unless_empty(field, text).map_err(|error| error::of_conversion(&error))
-}
-
-pub(super) fn answer(written: Written) -> Result<Response<wire::WriteResponse>, Status> {
-    let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse {
-        revision,
-        warnings: Vec::new(),
-    }))
 }
 
 /// The schema change that a request made: by its command, or, where an earlier try of the request did it, by its contents.
@@ -152,7 +144,7 @@ impl wire::admin_server::Admin for Admin {
             _ => intent::create_sharded_keyspace(core.state(), &name, shards, &sets, id, now),
         };
         let mut response = answer(self.write(request.request_id, make).await?)?;
-        let warning = super::leftover_tables::warning(&self.node, &self.routers, created).await;
+        let warning = leftover_tables::warning(&self.node, &self.routers, created).await;
         response.get_mut().warnings.extend(warning);
         Ok(response)
     }
@@ -192,8 +184,7 @@ impl wire::admin_server::Admin for Admin {
         &self,
         request: Request<wire::PurgeKeyspaceRequest>,
     ) -> Result<Response<wire::PurgeKeyspaceResponse>, Status> {
-        let purged =
-            super::leftover_tables::purge(&self.node, &self.streams, caller::take(request));
+        let purged = leftover_tables::purge(&self.node, &self.streams, caller::take(request));
         purged.await.map(Response::new)
     }
 
@@ -233,9 +224,8 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::EndFollowingRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
         let request = caller::take(request);
-        let set = parse("replica_set", &request.replica_set);
-        let set = set.map_err(|error| error::of_conversion(&error))?;
-        let ended = ReplicaSetName::clone(&set);
+        let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
+        let ended = set.clone();
         let make = move |core: &Core, id: &str, now| match request.forget {
             true => core.desk(now).forget_following(&set, id),
             false => core.desk(now).open_following(&set, id),
@@ -278,9 +268,8 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::SetDrainedRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
         let request = caller::take(request);
-        let parsed = request.tablets.iter().map(|text| parse("tablets", text));
-        let aliases: Result<Vec<TabletAlias>, _> = parsed.collect();
-        let aliases = aliases.map_err(|error| error::of_conversion(&error))?;
+        let parsed = request.tablets.iter().map(|it| error::field("tablets", it));
+        let aliases: Vec<TabletAlias> = parsed.collect::<Result<_, _>>()?;
         let (drained, exclusive) = (request.drained, request.exclusive);
         let _turn = match exclusive {
             true => Some(self.exclusive_drain.lock().await),
@@ -300,8 +289,7 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::DeleteReplicaSetRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
         let request = caller::take(request);
-        let set = parse("replica_set", &request.replica_set)
-            .map_err(|error| error::of_conversion(&error))?;
+        let set = error::field("replica_set", &request.replica_set)?;
         let make = move |core: &Core, id: &str, now| {
             Ok(core.desk(now).delete_replica_set(&set)?.into_command(id))
         };
@@ -313,8 +301,7 @@ impl wire::admin_server::Admin for Admin {
         request: Request<wire::DeleteTabletRequest>,
     ) -> Result<Response<wire::WriteResponse>, Status> {
         let request = caller::take(request);
-        let alias: TabletAlias =
-            parse("tablet", &request.tablet).map_err(|error| error::of_conversion(&error))?;
+        let alias: TabletAlias = error::field("tablet", &request.tablet)?;
         let accept_loss = request.accept_loss;
         let make = move |core: &Core, id: &str, now| {
             let (state, health) = (core.state(), core.health());
@@ -390,11 +377,7 @@ impl wire::admin_server::Admin for Admin {
             let build = move |state: &State, now| {
                 intent::alter_vschema(state, &of, (&statement, "a schema change"), "", now)
             };
-            let build = ahead(&self.node, 0, build).await?;
-            let make = move |core: &Core, id: &str, now| {
-                build(core.state(), now).map(|it| with_id(it, id))
-            };
-            let written = self.write(String::new(), make).await?;
+            let written = write_ahead(&self.node, String::new(), 0, build).await?;
             definitions::await_routers(&self.routers, written.revision).await;
         }
         let (of, asked) = (keyspace.clone(), statements.clone());
@@ -464,10 +447,8 @@ impl wire::admin_server::Admin for Admin {
             true => intent::replace_vschema(state, &keyspace, tables.clone(), "", now),
             false => intent::apply_vschema(state, &keyspace, tables.clone(), "", now),
         };
-        let build = ahead(&self.node, count, build).await?;
-        let make =
-            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
-        let revision = self.write(request.request_id, make).await?.revision;
+        let written = write_ahead(&self.node, request.request_id, count, build);
+        let revision = written.await?.revision;
         if verdict.is_some() {
             definitions::await_routers(&self.routers, revision).await;
         }
@@ -490,10 +471,7 @@ impl wire::admin_server::Admin for Admin {
         let wire::ApplyRoutingRulesRequest { rules, request_id } = caller::take(request);
         let count = rules.len();
         let build = move |state: &State, now| intent::apply_routing_rules(state, &rules, "", now);
-        let build = ahead(&self.node, count, build).await?;
-        let make =
-            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
-        answer(self.write(request_id, make).await?)
+        answer(write_ahead(&self.node, request_id, count, build).await?)
     }
 
     async fn list_users(

@@ -1,12 +1,12 @@
 //! The stream between an agent and the leader: reports go to the node, and the newest desired state goes back.
 
 use std::{
+    convert::Infallible,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio::{sync::watch, time::timeout};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
 use vt_proto::{
@@ -19,8 +19,7 @@ use vt_proto::{
 };
 
 use super::{
-    error,
-    leadership::Leadership,
+    AgentServices, error,
     outgoing::{Messages, Outgoing, spawn_stream},
     require_cluster, require_leader,
     streams::{Claim, Streams},
@@ -32,17 +31,8 @@ const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Agents report several times a second; a stream that is silent for so long is dead, also when the network does not say so.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The service.
-pub struct Uplink {
-    pub node: Handle,
-    pub streams: Arc<Streams>,
-    pub leadership: Leadership,
-    /// Ends all streams.
-    pub stop: CancellationToken,
-}
-
 #[tonic::async_trait]
-impl AgentUplink for Uplink {
+impl AgentUplink for AgentServices {
     type AttachStream = Messages<CoordinatorMessage>;
 
     async fn attach(
@@ -53,10 +43,8 @@ impl AgentUplink for Uplink {
         require_leader(&status.borrow())?;
         Ok(spawn_stream(self.stop.clone(), |outgoing| {
             let link = Link {
-                node: self.node.clone(),
-                streams: self.streams.clone(),
+                service: self.clone(),
                 status,
-                leadership: self.leadership.clone(),
                 incoming: request.into_inner(),
                 outgoing,
                 knows_requests: false,
@@ -68,10 +56,8 @@ impl AgentUplink for Uplink {
 
 /// One agent's stream.
 struct Link {
-    node: Handle,
-    streams: Arc<Streams>,
+    service: AgentServices,
     status: watch::Receiver<NodeStatus>,
-    leadership: Leadership,
     incoming: Streaming<AgentMessage>,
     outgoing: Outgoing<CoordinatorMessage>,
     /// Otherwise the agent is of an earlier release.
@@ -98,73 +84,54 @@ impl Drop for AliasGuard {
 
 impl Link {
     /// Serves until there is a reason to end.
-    async fn run(mut self) -> Status {
-        let first = match tokio::time::timeout(FIRST_REPORT_TIMEOUT, self.next()).await {
-            Ok(Ok(AgentEvent::Report(report))) => *report,
-            Ok(Ok(AgentEvent::Answer(_))) => {
-                return Status::invalid_argument("an agent's first message must be a report");
-            }
-            Ok(Err(end)) => return end,
-            Err(_) => {
-                return Status::deadline_exceeded("timed out waiting for the agent's first report");
-            }
+    async fn run(mut self) -> Result<Infallible, Status> {
+        let late = |_| Status::deadline_exceeded("timed out waiting for the agent's first report");
+        let first = timeout(FIRST_REPORT_TIMEOUT, self.next()).await;
+        let AgentEvent::Report(first) = first.map_err(late)?? else {
+            return Err(Status::invalid_argument(
+                "an agent's first message must be a report",
+            ));
         };
-        let claim = match self.streams.claim(&first, Instant::now()) {
-            Ok(claim) => claim,
-            Err(why) => return Status::already_exists(why),
-        };
+        let claim = self.service.streams.claim(&first, Instant::now());
+        let claim = claim.map_err(Status::already_exists)?;
         let mut held = AliasGuard {
             claim,
-            streams: self.streams.clone(),
-            node: self.node.clone(),
+            streams: self.service.streams.clone(),
+            node: self.service.node.clone(),
         };
         info!(tablet = %held.claim.alias, boot_id = %first.boot_id, "an agent has connected");
-        match self
-            .hand_in(&held.claim, first)
-            .await
-            .and(self.refused(&held.claim).await)
-        {
-            Ok(()) => self.serve(&mut held.claim).await,
-            Err(end) => end,
-        }
+        self.hand_in(&held.claim, *first).await?;
+        self.refused(&held.claim).await?;
+        self.serve(&mut held.claim).await
     }
 
-    async fn serve(&mut self, claim: &mut Claim) -> Status {
-        let mut desired = self.node.desired(&claim.alias);
+    async fn serve(&mut self, claim: &mut Claim) -> Result<Infallible, Status> {
+        let mut desired = self.service.node.desired(&claim.alias);
         // What was published before this stream is its first message.
         desired.mark_changed();
         let mut unsent = false;
         let mut unsent_request = None;
         let outgoing = self.outgoing.clone();
-        let lost = self.leadership.clone().lost();
+        let lost = self.service.leadership.clone().lost();
         tokio::pin!(lost);
         loop {
             tokio::select! {
-                heard = tokio::time::timeout(SILENCE_MAX, self.next()) => {
-                    let report = match heard {
-                        Ok(Ok(AgentEvent::Report(report))) => *report,
-                        Ok(Ok(AgentEvent::Answer(answer))) => {
-                            claim.requests.answered(*answer);
-                            continue;
-                        }
-                        Ok(Err(end)) => return end,
-                        Err(_) => return Status::deadline_exceeded("timed out waiting for the agent's next report"),
-                    };
-                    if let Err(end) = self.hand_in(claim, report).await {
-                        return end;
+                heard = timeout(SILENCE_MAX, self.next()) => {
+                    let late = |_| Status::deadline_exceeded("timed out waiting for the agent's next report");
+                    match heard.map_err(late)?? {
+                        AgentEvent::Report(report) => self.hand_in(claim, *report).await?,
+                        AgentEvent::Answer(answer) => claim.requests.answered(*answer),
                     }
                 }
                 changed = desired.changed(), if !unsent => match changed {
                     Ok(()) => unsent = true,
-                    Err(_) => return error::retry("this coordinator is stopping".to_owned()),
+                    Err(_) => return Err(error::stopping()),
                 },
                 Some(request) = claim.requests.next(), if unsent_request.is_none() => {
                     unsent_request = Some(Box::new(request));
                 }
                 permit = outgoing.reserve(), if unsent || unsent_request.is_some() => {
-                    let Ok(permit) = permit else {
-                        return Status::cancelled("the agent has disconnected");
-                    };
+                    let permit = permit.map_err(|_| Status::cancelled("the agent has disconnected"))?;
                     // A question waits for what the agent is to do, and is seldom.
                     if std::mem::take(&mut unsent) {
                         if let Some(newest) = desired.borrow_and_update().as_deref() {
@@ -174,9 +141,9 @@ impl Link {
                         permit.send(Box::new(Ok(self.request(request))));
                     }
                 }
-                end = &mut lost => return end,
+                end = &mut lost => return Err(end),
                 () = claim.taken_over.cancelled() => {
-                    return Status::aborted("a newer stream of the same agent took over");
+                    return Err(Status::aborted("a newer stream of the same agent took over"));
                 }
             }
         }
@@ -187,7 +154,7 @@ impl Link {
         debug!(tablet = %desired.alias, generation = %desired.generation, "sending a desired state");
         let mut desired = desired.clone();
         if let Some(follow) = &mut desired.follow {
-            self.streams.passwords.complete(follow, status.term);
+            self.service.streams.passwords.complete(follow, status.term);
         }
         CoordinatorMessage {
             cluster_id: status.cluster_id.clone(),
@@ -237,17 +204,17 @@ impl Link {
             );
             return Err(Status::invalid_argument(message));
         }
-        self.streams.heard(claim, Instant::now());
-        if self.node.report(report).await {
+        self.service.streams.heard(claim, Instant::now());
+        if self.service.node.report(report).await {
             return Ok(());
         }
-        Err(error::retry("this coordinator is stopping".to_owned()))
+        Err(error::stopping())
     }
 
     /// The core may not listen to this tablet; its agent should know why. Asked after a report, which is taken before.
     async fn refused(&self, claim: &Claim) -> Result<(), Status> {
         let alias = claim.alias.clone();
-        let look = self.node.read(false, move |core, _| {
+        let look = self.service.node.read(false, move |core, _| {
             core.refused(&alias).map(ToOwned::to_owned)
         });
         match look.await {

@@ -17,9 +17,8 @@ use vt_proto::{
 };
 
 use super::{
-    admin::answer,
     caller, error,
-    write::{Written, write},
+    write::{Written, answer, write},
 };
 use crate::{
     node::{Handle, NodeStatus},

@@ -19,7 +19,6 @@ use vt_coordinator_core::{
     intent::revocations::{self, Member},
 };
 use vt_proto::{
-    convert::parse,
     revocation::{Revocation, RevokedId},
     wire::{self, certificates_server},
 };
@@ -70,10 +69,6 @@ pub struct Certificates {
     /// Two revocations write different records, so they would not conflict in the log. Together they could lock out
     /// both operators, or a majority.
     turn: Mutex<()>,
-}
-
-fn id_of(text: &str) -> Result<RevokedId, Status> {
-    parse("id", text).map_err(|error| error::of_conversion(&error))
 }
 
 impl Certificates {
@@ -153,7 +148,7 @@ impl certificates_server::Certificates for Certificates {
 
     async fn revoke(&self, request: Request<wire::RevokeRequest>) -> Answer<wire::RevokeResponse> {
         let request = caller::take(request);
-        let id = id_of(&request.id)?;
+        let id: RevokedId = error::field("id", &request.id)?;
         let own = caller::current().and_then(|it| Some(it.identity()?.id.clone()));
         let (Some(tls), Some(own)) = (&self.tls, own) else {
             return Err(Status::failed_precondition(
@@ -185,7 +180,7 @@ impl certificates_server::Certificates for Certificates {
                 revoked_unix_ms: 0,
             },
             force: request.force,
-            caller: id_of(&own)?,
+            caller: error::field("id", &own)?,
             members: self.members(tls).await,
         };
         let is_link = request.is_link;
@@ -207,7 +202,7 @@ impl certificates_server::Certificates for Certificates {
         request: Request<wire::ReinstateRequest>,
     ) -> Answer<wire::RevokeResponse> {
         let request = caller::take(request);
-        let id = id_of(&request.id)?;
+        let id: RevokedId = error::field("id", &request.id)?;
         let wanted = id.clone();
         let make = move |core: &Core, request_id: &str, now| {
             revocations::reinstate(core.state(), &wanted, request_id, now)

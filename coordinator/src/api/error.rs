@@ -1,11 +1,13 @@
 //! Converts refusals to gRPC statuses: the code, whether the request may be retried, and the leader's address.
 
+use std::{fmt::Display, str::FromStr};
+
 use tonic::{
     Code, Status,
     metadata::{Ascii, MetadataKey, MetadataMap, MetadataValue},
 };
 use vt_coordinator_core::log::refusal::Refusal;
-use vt_proto::convert::ConvertError;
+use vt_proto::convert::{ConvertError, parse};
 
 use crate::node::{ReadError, WriteError};
 
@@ -28,6 +30,10 @@ pub fn not_leader(leader: Option<String>) -> Status {
 /// It was not done, or perhaps; the same request may be sent again.
 pub fn retry(message: String) -> Status {
     with(Code::Unavailable, message, RETRYABLE_KEY, "true")
+}
+
+pub fn stopping() -> Status {
+    retry("this coordinator is stopping".to_owned())
 }
 
 /// It was not even begun; the same request may be sent again.
@@ -69,6 +75,11 @@ pub fn of_refusal(refusal: &Refusal) -> Status {
 /// A message that cannot be understood.
 pub fn of_conversion(error: &ConvertError) -> Status {
     Status::invalid_argument(error.to_string())
+}
+
+/// Parses one field of a request.
+pub fn field<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, Status> {
+    parse(name, text).map_err(|error| of_conversion(&error))
 }
 
 fn with(code: Code, message: String, key: &'static str, value: &str) -> Status {

@@ -16,7 +16,10 @@ use vt_coordinator_core::{
 };
 use vt_proto::epoch::Revision;
 
-use super::error;
+use super::{
+    error,
+    write::{CONFLICTS_MAX, Written, write},
+};
 use crate::node::{Handle, NodeStatus};
 
 /// With fewer tables in all vschemas, checking them is cheaper than copying the state.
@@ -65,10 +68,18 @@ where
     })
 }
 
-/// A command that was made ahead, under the id of one attempt.
-pub(super) fn with_id(command: Command, request_id: &str) -> Command {
-    Command {
-        request_id: request_id.to_owned(),
-        ..command
-    }
+/// Writes the command that `build` makes, with the work done [`ahead`].
+pub(super) async fn write_ahead(
+    node: &Handle,
+    request_id: String,
+    new_tables: usize,
+    build: impl Fn(&State, Now) -> Result<Command, Refusal> + Send + Sync + 'static,
+) -> Result<Written, Status> {
+    let build = ahead(node, new_tables, build).await?;
+    let make = move |core: &Core, id: &str, now| {
+        let mut command = build(core.state(), now)?;
+        id.clone_into(&mut command.request_id);
+        Ok(command)
+    };
+    write(node, request_id, CONFLICTS_MAX, make).await
 }

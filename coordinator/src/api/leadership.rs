@@ -35,7 +35,7 @@ impl Leadership {
             Ok(_) => require_leader(&self.status.borrow())
                 .err()
                 .unwrap_or_else(|| error::not_leader(None)),
-            Err(_) => error::retry("this coordinator is stopping".to_owned()),
+            Err(_) => error::stopping(),
         }
     }
 }

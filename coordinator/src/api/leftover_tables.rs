@@ -3,7 +3,6 @@
 use tonic::Status;
 use vt_coordinator_core::{Core, intent};
 use vt_proto::{
-    convert::parse,
     ids::{KeyspaceName, ReplicaSetName},
     wire::{self, session_question::What},
 };
@@ -36,9 +35,8 @@ pub(super) async fn purge(
     streams: &Streams,
     request: wire::PurgeKeyspaceRequest,
 ) -> Result<wire::PurgeKeyspaceResponse, Status> {
-    let invalid = |error| error::of_conversion(&error);
-    let name: KeyspaceName = parse("keyspace", &request.name).map_err(invalid)?;
-    let set: ReplicaSetName = parse("replica_set", &request.replica_set).map_err(invalid)?;
+    let name: KeyspaceName = error::field("keyspace", &request.name)?;
+    let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
     let (of, on) = (name.clone(), set.clone());
     let make =
         move |core: &Core, id: &str, now| intent::purge_keyspace(core.state(), &of, &on, id, now);

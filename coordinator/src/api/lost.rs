@@ -4,7 +4,6 @@
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
-    convert::parse,
     gtid::GtidSet,
     ids::TabletAlias,
     wire::{self, session_question::What},
@@ -13,7 +12,7 @@ use vt_proto::{
 use super::{
     error, require_leader,
     streams::Streams,
-    write::{CONFLICTS_MAX, write},
+    write::{CONFLICTS_MAX, answer, write},
 };
 use crate::node::Handle;
 
@@ -27,7 +26,7 @@ pub(super) async fn read(
     request: wire::ReadLostRequest,
 ) -> Result<Response<wire::ReadLostResponse>, Status> {
     require_leader(&node.status().borrow())?;
-    let alias = alias(&request.tablet)?;
+    let alias = error::field("tablet", &request.tablet)?;
     let piece = wire::ReadLost {
         offset: request.offset,
         length_max: PIECE_BYTES_MAX,
@@ -46,9 +45,8 @@ pub(super) async fn forget(
     streams: &Streams,
     request: wire::ForgetLostRequest,
 ) -> Result<Response<wire::WriteResponse>, Status> {
-    let alias = alias(&request.tablet)?;
-    let gtids: GtidSet =
-        parse("gtids", &request.gtids).map_err(|error| error::of_conversion(&error))?;
+    let alias: TabletAlias = error::field("tablet", &request.tablet)?;
+    let gtids: GtidSet = error::field("gtids", &request.gtids)?;
     let (tablet, directory) = (alias.clone(), request.directory.clone());
     let make = move |core: &Core, id: &str, now: Now| {
         intent::forget_lost(core.state(), &tablet, &directory, &gtids, id, now)
@@ -59,13 +57,5 @@ pub(super) async fn forget(
         directory: request.directory,
     });
     streams.ask(&alias, what).await?;
-    let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse {
-        revision,
-        warnings: Vec::new(),
-    }))
-}
-
-fn alias(text: &str) -> Result<TabletAlias, Status> {
-    parse("tablet", text).map_err(|error| error::of_conversion(&error))
+    answer(written)
 }

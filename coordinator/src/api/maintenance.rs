@@ -1,11 +1,11 @@
 //! Requests about this member itself: its status, a backup of the topology, and, before it has joined a group, a
 //! restore from such a backup. They are never forwarded to another member.
 
-use std::{fs, pin::Pin, time::Instant};
+use std::{fs, time::Instant};
 
 use prost::bytes::Bytes;
 use tokio::{sync::oneshot, task::spawn_blocking};
-use tokio_stream::{Stream, StreamExt as _};
+use tokio_stream::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};
 use vt_coordinator_core::Core;
 use vt_coordinator_core::log::codec;
@@ -14,7 +14,7 @@ use vt_proto::{
     wire::{self, maintenance_server},
 };
 
-use super::{caller, error};
+use super::{caller, error, outgoing::Messages};
 use crate::{
     node::{Handle, NodeStatus},
     restore::{Restores, Wanted},
@@ -42,8 +42,6 @@ impl Maintenance {
     }
 }
 
-type Chunks = Pin<Box<dyn Stream<Item = Result<wire::TopologyChunk, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl maintenance_server::Maintenance for Maintenance {
     async fn coordinator_status(
@@ -63,12 +61,12 @@ impl maintenance_server::Maintenance for Maintenance {
         Ok(Response::new(status))
     }
 
-    type BackupTopologyStream = Chunks;
+    type BackupTopologyStream = Messages<wire::TopologyChunk>;
 
     async fn backup_topology(
         &self,
         request: Request<wire::BackupTopologyRequest>,
-    ) -> Result<Response<Chunks>, Status> {
+    ) -> Result<Response<Self::BackupTopologyStream>, Status> {
         caller::take(request);
         let copy = |core: &Core, status: &NodeStatus| (core.state().clone(), status.now.unix_ms);
         let copied = self.node.read_anywhere(copy).await;

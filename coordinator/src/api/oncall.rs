@@ -10,15 +10,14 @@ use vt_coordinator_core::{
     intent,
     log::command::RecordKey,
 };
-use vt_proto::{convert::parse, wire};
+use vt_proto::wire;
 
 use super::{
-    admin::answer,
     caller, error, require_leader,
     survey::Survey,
     table_audit::TableAudit,
     viewers,
-    write::{CONFLICTS_MAX, write},
+    write::{CONFLICTS_MAX, answer, write},
 };
 use crate::{
     logging,
@@ -272,8 +271,7 @@ impl wire::on_call_server::OnCall for OnCall {
         request: Request<wire::CheckReplicasRequest>,
     ) -> Result<Response<wire::CheckReplicasResponse>, Status> {
         let wire::CheckReplicasRequest { replica_set, order } = caller::take(request);
-        let name =
-            parse("replica_set", &replica_set).map_err(|error| error::of_conversion(&error))?;
+        let name = error::field("replica_set", &replica_set)?;
         let look = move |core: &Core, _: &NodeStatus| {
             let tablets = core.state().tablets_of(&name);
             let primary = core.state().replica_sets.get(&name)?.value.primary.as_ref();
@@ -310,8 +308,7 @@ impl wire::on_call_server::OnCall for OnCall {
             reason,
             request_id,
         } = caller::take(request);
-        let set =
-            parse("replica_set", &replica_set).map_err(|error| error::of_conversion(&error))?;
+        let set = error::field("replica_set", &replica_set)?;
         let make = move |core: &Core, id: &str, now| {
             intent::set_hold(core.state(), &set, (duration_ms, &reason), id, now)
         };

@@ -1,6 +1,6 @@
 //! The channel that carries messages to one caller's stream.
 
-use std::{pin::Pin, time::Duration};
+use std::{convert::Infallible, pin::Pin, time::Duration};
 
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
@@ -26,7 +26,10 @@ pub fn outgoing<T>() -> (Outgoing<T>, impl Stream<Item = Result<T, Status>>) {
 }
 
 /// Serves an agent's stream in a task of its own, and sends the reason for its end as the last message.
-pub fn spawn_stream<T: Send + 'static, F: Future<Output = Status> + Send + 'static>(
+pub fn spawn_stream<
+    T: Send + 'static,
+    F: Future<Output = Result<Infallible, Status>> + Send + 'static,
+>(
     stop: CancellationToken,
     serve: impl FnOnce(Outgoing<T>) -> F,
 ) -> Response<Messages<T>> {
@@ -34,8 +37,8 @@ pub fn spawn_stream<T: Send + 'static, F: Future<Output = Status> + Send + 'stat
     let serving = Box::pin(serve(outgoing.clone()));
     tokio::spawn(async move {
         let end = tokio::select! {
-            end = serving => end,
-            () = stop.cancelled() => error::retry("this coordinator is stopping".to_owned()),
+            Err(end) = serving => end,
+            () = stop.cancelled() => error::stopping(),
             () = outgoing.closed() => return,
         };
         // The agent may have gone; then nobody needs the reason.

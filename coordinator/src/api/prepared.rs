@@ -4,7 +4,6 @@
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
-    convert::parse,
     ids::{ReplicaSetName, TabletAlias},
     wire::{self, session_question::What},
 };
@@ -12,7 +11,7 @@ use vt_proto::{
 use super::{
     error, require_leader,
     streams::Streams,
-    write::{CONFLICTS_MAX, write},
+    write::{CONFLICTS_MAX, answer, write},
 };
 use crate::node::Handle;
 
@@ -23,7 +22,7 @@ pub(super) async fn list(
     request: wire::ListPreparedRequest,
 ) -> Result<Response<wire::ListPreparedResponse>, Status> {
     require_leader(&node.status().borrow())?;
-    let primary = holder(node, &name(&request.replica_set)?).await?;
+    let primary = holder(node, &error::field("replica_set", &request.replica_set)?).await?;
     let what = What::ListPrepared(wire::ListPrepared {});
     let answer = streams.ask(&primary, what).await?;
     Ok(Response::new(wire::ListPreparedResponse {
@@ -38,7 +37,7 @@ pub(super) async fn end(
     streams: &Streams,
     request: wire::EndPreparedRequest,
 ) -> Result<Response<wire::WriteResponse>, Status> {
-    let set = name(&request.replica_set)?;
+    let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
     let transaction = request
         .transaction
         .ok_or_else(|| Status::invalid_argument("the request names no transaction"))?;
@@ -53,15 +52,7 @@ pub(super) async fn end(
         commit,
     });
     streams.ask(&primary, what).await?;
-    let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse {
-        revision,
-        warnings: Vec::new(),
-    }))
-}
-
-fn name(text: &str) -> Result<ReplicaSetName, Status> {
-    parse("replica_set", text).map_err(|error| error::of_conversion(&error))
+    answer(written)
 }
 
 async fn holder(node: &Handle, set: &ReplicaSetName) -> Result<TabletAlias, Status> {

@@ -1,13 +1,12 @@
 //! The stream that every agent opens for requests. It sends the leader's requests, and receives the router's own. What a
 //! router asks on behalf of an SQL user is checked and carried out in `sql_user`.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use tokio::{
     sync::{Semaphore, watch},
     time::timeout,
 };
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 use vt_proto::wire::{
@@ -17,14 +16,11 @@ use vt_proto::wire::{
 use vt_tls::listen::Peer;
 
 use super::{
-    deadlocks::DeadlockSearch,
-    leadership::Leadership,
+    AgentServices,
     outgoing::{Item, Messages, Outgoing, TAKE_TIME_MAX, spawn_stream},
     require_cluster, require_leader,
-    routers::Routers,
-    workflows::Workflows,
 };
-use crate::node::{Handle, NodeStatus};
+use crate::node::NodeStatus;
 
 mod sql_user;
 
@@ -35,20 +31,8 @@ const ASKED_MAX: usize = 8;
 /// Requests of one router that the leader works on itself. Each session that waits for a workflow polls it.
 const CHANGES_MAX: usize = 256;
 
-/// The service.
-#[derive(Clone)]
-pub struct Links {
-    pub node: Handle,
-    pub workflows: Workflows,
-    pub routers: Arc<Routers>,
-    pub deadlocks: DeadlockSearch,
-    pub leadership: Leadership,
-    /// Ends all streams.
-    pub stop: CancellationToken,
-}
-
 #[tonic::async_trait]
-impl RouterLink for Links {
+impl RouterLink for AgentServices {
     type JoinStream = Messages<RouterOrder>;
 
     async fn join(
@@ -74,7 +58,7 @@ impl RouterLink for Links {
             async {
                 tokio::select! {
                     end = Box::pin(link.run()) => end,
-                    end = lost => end,
+                    end = lost => Err(end),
                 }
             }
         }))
@@ -83,7 +67,7 @@ impl RouterLink for Links {
 
 /// One router's stream.
 struct Link {
-    service: Links,
+    service: AgentServices,
     status: watch::Receiver<NodeStatus>,
     incoming: Streaming<RouterMessage>,
     outgoing: Outgoing<RouterOrder>,
@@ -95,46 +79,37 @@ struct Link {
 
 impl Link {
     /// Serves until there is a reason to end.
-    async fn run(mut self) -> Status {
-        let name = match timeout(TAKE_TIME_MAX, self.next()).await {
-            Ok(Ok(router_message::What::Router(name))) => name,
-            Ok(Ok(_)) => {
-                return Status::invalid_argument("a router's first message must be its name");
-            }
-            Ok(Err(end)) => return end,
-            Err(_) => {
-                return Status::deadline_exceeded(
-                    "timed out waiting for the router's first message",
-                );
-            }
+    async fn run(mut self) -> Result<Infallible, Status> {
+        let late =
+            |_| Status::deadline_exceeded("timed out waiting for the router's first message");
+        let first = timeout(TAKE_TIME_MAX, self.next()).await.map_err(late)??;
+        let router_message::What::Router(name) = first else {
+            return Err(Status::invalid_argument(
+                "a router's first message must be its name",
+            ));
         };
         debug!(router = %name, "a router has connected");
         let mut joined = self.service.routers.join(name);
         let users = Arc::new(SqlUserRequests {
-            node: self.service.node.clone(),
-            routers: self.service.routers.clone(),
-            workflows: self.service.workflows.clone(),
+            service: self.service.clone(),
             peer: self.peer.clone(),
             link: joined.number,
             file_users: Default::default(),
         });
         loop {
             tokio::select! {
-                heard = self.next() => match heard {
-                    Ok(router_message::What::Question(question)) => self.handle(&users, question),
-                    Ok(router_message::What::Answer(answer)) => joined.requests.answered(answer),
-                    Ok(router_message::What::Router(_)) => {
-                        return Status::invalid_argument("the router sent its name twice");
+                heard = self.next() => match heard? {
+                    router_message::What::Question(question) => self.handle(&users, question),
+                    router_message::What::Answer(answer) => joined.requests.answered(answer),
+                    router_message::What::Router(_) => {
+                        return Err(Status::invalid_argument("the router sent its name twice"));
                     }
-                    Err(end) => return end,
                 },
                 Some(question) = joined.requests.next() => {
                     let order = order(router_order::What::Question(question));
-                    match timeout(TAKE_TIME_MAX, self.outgoing.send(order)).await {
-                        Ok(Ok(())) => {}
-                        Ok(Err(_)) => return Status::cancelled("the router has disconnected"),
-                        Err(_) => return Status::deadline_exceeded("timed out sending a request to the router"),
-                    }
+                    let sent = timeout(TAKE_TIME_MAX, self.outgoing.send(order)).await;
+                    let sent = sent.map_err(|_| Status::deadline_exceeded("timed out sending a request to the router"))?;
+                    sent.map_err(|_| Status::cancelled("the router has disconnected"))?;
                 }
             }
         }

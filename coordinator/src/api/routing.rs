@@ -7,7 +7,6 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tracing::debug;
 use vt_proto::{
@@ -16,39 +15,17 @@ use vt_proto::{
 };
 
 use super::{
-    error,
-    leadership::Leadership,
+    AgentServices, error,
     outgoing::{Messages, Outgoing, outgoing},
     require_cluster, require_leader,
 };
-use crate::{
-    node::Handle,
-    routing_feed::{FeedMessage, RoutingFeed},
-};
+use crate::routing_feed::{FeedMessage, RoutingFeed};
 
 /// Between two messages to one router: in a storm of changes it gets them together.
 const SPACING: Duration = Duration::from_millis(5);
 
-/// The service.
-pub struct Watches {
-    node: Handle,
-    leadership: Leadership,
-    stop: CancellationToken,
-}
-
-impl Watches {
-    /// The service of this node; `stop` ends its streams.
-    pub fn new(node: Handle, leadership: Leadership, stop: CancellationToken) -> Self {
-        Self {
-            node,
-            leadership,
-            stop,
-        }
-    }
-}
-
 #[tonic::async_trait]
-impl Routing for Watches {
+impl Routing for AgentServices {
     type WatchStream = Messages<RoutingUpdate>;
 
     async fn watch(
@@ -80,7 +57,7 @@ impl Routing for Watches {
             let end = tokio::select! {
                 end = reader.run(lost) => end,
                 end = leadership.lost(), if request.relay => end,
-                () = stop.cancelled() => error::retry("this coordinator is stopping".to_owned()),
+                () = stop.cancelled() => error::stopping(),
                 () = outgoing.closed() => return,
             };
             // Full means that a message is still under way to a slow router; dropping the channel ends the stream after it.
@@ -125,7 +102,7 @@ impl RoutingSubscriber {
             }
             tokio::select! {
                 changed = versions.changed() => if changed.is_err() {
-                    return error::retry("this coordinator is stopping".to_owned());
+                    return error::stopping();
                 },
                 // It has been told everything that is known here.
                 _ = lost.wait_for(|lost| *lost) => {

@@ -8,22 +8,17 @@ use vt_coordinator_core::{
     log::state::Versioned,
 };
 use vt_proto::{
-    convert::{grants, parse, parse_unless_empty, password_hashes},
+    convert::{grants, parse_unless_empty, password_hashes},
     ids::UserName,
     user::User,
     wire,
 };
 
 use super::{
-    admin::answer,
     error,
-    write::{CONFLICTS_MAX, write},
+    write::{CONFLICTS_MAX, answer, write},
 };
 use crate::node::Handle;
-
-fn name(text: &str) -> Result<UserName, Status> {
-    parse("name", text).map_err(|error| error::of_conversion(&error))
-}
 
 /// The named user, or all.
 pub(super) async fn list(
@@ -69,7 +64,7 @@ pub(super) async fn create(
 ) -> Result<Response<wire::WriteResponse>, Status> {
     let invalid = |error| error::of_conversion(&error);
     let user = User {
-        name: name(&request.name)?,
+        name: error::field("name", &request.name)?,
         password: password_hashes(&request.native_hash, &request.sha2_hash).map_err(invalid)?,
         grants: grants(request.grants).map_err(invalid)?,
         connections_max: request.connections_max,
@@ -87,7 +82,7 @@ pub(super) async fn change(
     request: wire::ChangeUserRequest,
 ) -> Result<Response<wire::WriteResponse>, Status> {
     let invalid = |error| error::of_conversion(&error);
-    let name = name(&request.name)?;
+    let name = error::field("name", &request.name)?;
     let has_password = !request.native_hash.is_empty() || !request.sha2_hash.is_empty();
     let password = has_password
         .then(|| password_hashes(&request.native_hash, &request.sha2_hash))
@@ -115,7 +110,7 @@ pub(super) async fn drop_one(
     node: &Handle,
     request: wire::DropUserRequest,
 ) -> Result<Response<wire::WriteResponse>, Status> {
-    let name = name(&request.name)?;
+    let name = error::field("name", &request.name)?;
     let make =
         move |core: &Core, id: &str, now: Now| intent::drop_user(core.state(), &name, id, now);
     answer(write(node, request.request_id, CONFLICTS_MAX, make).await?)

@@ -4,14 +4,14 @@
 //! A refused write is planned again from state that the group has confirmed. If the caller gave a request id, the
 //! refusal is then proposed too, so that it is final for that id. Retries with the same request id are applied once.
 
-use tonic::Status;
+use tonic::{Response, Status};
 use vt_coordinator_core::{
     Core,
     event::Now,
     intent::{self, Attempt, Plan},
     log::{apply::REQUEST_ID_LENGTH_MAX, command::Command, refusal::Refusal},
 };
-use vt_proto::epoch::Revision;
+use vt_proto::{epoch::Revision, wire};
 
 use super::{
     admission::deadline_ms,
@@ -30,6 +30,14 @@ pub(super) const ONCE: usize = 1;
 pub(super) struct Written {
     pub revision: u64,
     pub command: Option<Command>,
+}
+
+pub(super) fn answer(written: Written) -> Result<Response<wire::WriteResponse>, Status> {
+    let revision = written.revision;
+    Ok(Response::new(wire::WriteResponse {
+        revision,
+        warnings: Vec::new(),
+    }))
 }
 
 /// Makes a command from the newest state and proposes it; anew, up to `attempts` times, when it lost against another one.

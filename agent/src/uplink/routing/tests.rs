@@ -131,17 +131,17 @@ async fn watch(
     tokio::spawn(server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()));
     let (taken, published) = mpsc::unbounded_channel();
     let watch = RoutingWatch {
-        coordinators: vec![Endpoint {
-            host: "127.0.0.1".to_owned(),
-            port,
-        }],
-        tls: None,
+        shared: Connections {
+            coordinators: vec![Endpoint {
+                host: "127.0.0.1".to_owned(),
+                port,
+            }],
+            ..Connections::default()
+        },
         data_dir: data_dir.to_owned(),
         known: known.map(Arc::new),
         router: "r".to_owned(),
-        cluster_id: watch::Sender::new(String::new()),
         publish: Taken(taken),
-        connected: watch::Sender::new(false),
     };
     let task = tokio::spawn(watch.run(cancel.clone()));
     (questions, published, task)

@@ -170,7 +170,7 @@ impl RecordSubscriber {
 }
 
 fn stopping() -> Status {
-    error::retry("this coordinator is stopping".to_owned())
+    error::stopping()
 }
 
 type Next = Pin<Box<dyn Future<Output = (RecordSubscriber, Result<RecordsUpdate, Status>)> + Send>>;

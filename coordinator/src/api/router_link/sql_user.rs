@@ -1,7 +1,7 @@
 //! Carries out what one router asks on behalf of its SQL users: finds the user, has the core check its rights, and
 //! writes the audit log.
 
-use std::{str::FromStr, sync::Arc};
+use std::str::FromStr;
 
 use tokio::{sync::Mutex, time::timeout};
 use tonic::Status;
@@ -22,26 +22,21 @@ use vt_proto::{
 };
 use vt_tls::listen::Peer;
 
-use crate::{
-    api::{
-        caller::{Call, Subject as _},
-        definitions::await_routers,
-        error,
-        guard::audited,
-        large_vschemas::{ahead, with_id},
-        outgoing::TAKE_TIME_MAX,
-        routers::{ANSWER_TIME_MAX, Routers},
-        workflows::Workflows,
-        write::{CONFLICTS_MAX, write},
-    },
-    node::Handle,
+use crate::api::{
+    AgentServices,
+    caller::{Call, Subject as _},
+    definitions::await_routers,
+    error,
+    guard::audited,
+    large_vschemas::write_ahead,
+    outgoing::TAKE_TIME_MAX,
+    routers::ANSWER_TIME_MAX,
+    write::{CONFLICTS_MAX, write},
 };
 
 /// One router.
 pub(super) struct SqlUserRequests {
-    pub node: Handle,
-    pub routers: Arc<Routers>,
-    pub workflows: Workflows,
+    pub service: AgentServices,
     pub peer: Peer,
     /// The number of its stream.
     pub link: u64,
@@ -87,7 +82,7 @@ impl SqlUserRequests {
         let what = match question.what {
             // It only empties caches, and needs no user.
             Some(What::TablesChanged(_)) => {
-                return Ok(self.routers.relay(self.link, question).await);
+                return Ok(self.service.routers.relay(self.link, question).await);
             }
             Some(what) => what,
             // A newer router's, which has to find that nothing was done.
@@ -115,7 +110,12 @@ impl SqlUserRequests {
         let user = self.find(&name).await?;
         let look =
             move |core: &Core, _: &_| check(core.state(), &user, &what).map(|()| (user, what));
-        let checked = self.node.read(false, look).await.map_err(error::of_read)?;
+        let checked = self
+            .service
+            .node
+            .read(false, look)
+            .await
+            .map_err(error::of_read)?;
         let (user, what) = checked.map_err(|refusal| match refusal {
             Refusal::Invalid { reason } => Status::permission_denied(reason),
             other => error::of_refusal(&other),
@@ -128,7 +128,7 @@ impl SqlUserRequests {
             What::AlterVschema(change) => self.alter_vschema(change, name).await.map(done),
             What::ChangeKeyspace(change) => self.change_keyspace(change, name).await.map(done),
             What::Workflow(question) => Ok(SessionAnswers {
-                workflow: Some(self.workflows.answer(&user, question).await?),
+                workflow: Some(self.service.workflows.answer(&user, question).await?),
                 ..SessionAnswers::default()
             }),
             what => {
@@ -138,7 +138,7 @@ impl SqlUserRequests {
                     is_administrator: is_administrator && user.is_administrator(),
                     what: Some(what),
                 };
-                Ok(self.routers.relay(self.link, question).await)
+                Ok(self.service.routers.relay(self.link, question).await)
             }
         }
     }
@@ -147,7 +147,13 @@ impl SqlUserRequests {
     async fn find(&self, name: &UserName) -> Result<SqlUser, Status> {
         let wanted = name.clone();
         let look = move |core: &Core, _: &_| Some(core.state().users.get(&wanted)?.value.clone());
-        if let Some(user) = self.node.read(false, look).await.map_err(error::of_read)? {
+        if let Some(user) = self
+            .service
+            .node
+            .read(false, look)
+            .await
+            .map_err(error::of_read)?
+        {
             return Ok(SqlUser::Recorded(user));
         }
         let mut known = self.file_users.lock().await;
@@ -166,7 +172,11 @@ impl SqlUserRequests {
     /// Routers of earlier releases answer this too.
     async fn ask_for_file_users(&self) -> Result<Vec<String>, Status> {
         let what = What::Inspect(Inspect::default());
-        let answer = self.routers.ask_one(self.link, what, TAKE_TIME_MAX).await;
+        let answer = self
+            .service
+            .routers
+            .ask_one(self.link, what, TAKE_TIME_MAX)
+            .await;
         match answer.and_then(|it| it.inspection) {
             Some(inspection) => Ok(inspection.file_users),
             None => Err(Status::unavailable(
@@ -180,14 +190,11 @@ impl SqlUserRequests {
             let asked = (change.statement.as_str(), user.as_str());
             intent::alter_vschema(state, &name(&change.keyspace)?, asked, "", now)
         };
-        let build = ahead(&self.node, 0, build).await?;
-        let make =
-            move |core: &Core, id: &str, now| build(core.state(), now).map(|it| with_id(it, id));
-        let written = write(&self.node, String::new(), CONFLICTS_MAX, make).await?;
+        let written = write_ahead(&self.service.node, String::new(), 0, build).await?;
         // A router of an earlier release waits only a little longer than a second in all.
         let _ = timeout(
             ANSWER_TIME_MAX / 2,
-            await_routers(&self.routers, written.revision),
+            await_routers(&self.service.routers, written.revision),
         )
         .await;
         Ok(())
@@ -200,7 +207,7 @@ impl SqlUserRequests {
             let asked = (home.as_ref(), user.as_str());
             intent::keyspace_by_sql(core.state(), &name(&change.keyspace)?, asked, id, now)
         };
-        write(&self.node, String::new(), CONFLICTS_MAX, make)
+        write(&self.service.node, String::new(), CONFLICTS_MAX, make)
             .await
             .map(drop)
     }
