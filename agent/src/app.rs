@@ -25,7 +25,7 @@ use vt_proto::{
 };
 use vt_router::{
     Router, RouterHandle, Tracing,
-    elsewhere::{Elsewhere, asking},
+    elsewhere::{Elsewhere, Questions, asking},
     net::server_tls::ServerTls,
     spans,
     topology::Topology,
@@ -38,30 +38,37 @@ use vt_tls::{
     role::Role,
 };
 
-use self::{health::Health, inspection::Problems, line::Line};
+use self::health::Health;
 use crate::{
     config::{self, Config},
     guard::lock_alone,
     http::{self, Pages},
     metrics::SupervisorMetrics,
-    mysqld::{APP_USER, Layout, certificates::renew, error_log, figures::Figures, passwords},
+    mysqld::{
+        APP_USER, Layout, certificates::renew, error_log, passwords, server_metrics::ServerMetrics,
+    },
+    requests::{
+        Dispatcher,
+        inspection::{Inspector, Problems, host_names},
+    },
     row_check::RowChecker,
     state_file::StateFile,
     supervisor::{Handle, Supervisor, host::Host, users::KnownUsers},
     tasks::{Runner, replay::Archives},
     uplink::{
-        kept::KeptOrder,
-        report::TaskLine,
+        Connections,
+        desired::Arrival,
+        report::{TaskLine, Uplink},
+        router_link::RouterLink,
         routing::{Publish, RoutingWatch, load},
+        saved_desired::SavedDesired,
     },
 };
 
 pub mod files;
 mod health;
-mod inspection;
-mod line;
-mod names;
-mod security;
+mod pending_passwords;
+mod tablet;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
@@ -78,60 +85,59 @@ const PORT_LOOK_PAUSE: Duration = Duration::from_millis(20);
 pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     prepare_directory(&config.data_dir)?;
     let _lock = take_lock(&config.data_dir)?;
-    check_router_port(&config).await?;
+    if let Some(section) = &config.router {
+        refuse_taken(section.listen).await?;
+    }
     let cancel = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let mut registry = Registry::default();
     vt_process::register(&mut registry);
-    security::register(&config, &mut registry);
+    pending_passwords::register(&config, &mut registry);
     passwords::follow(&config).await;
     // The files are looked at as long as this lives.
-    let (incoming, live) = open_door(&config, &mut registry).await?;
-    let line = Line::new(&config, live.clone());
+    let (incoming, live) = open_http_port(&config, &mut registry).await?;
+    let shared = Connections::new(&config, live.clone());
 
     // What coordinators have said in this life, for the accounts of users.
-    let news = watch::Sender::new(Arc::default());
+    let snapshots = watch::Sender::new(Arc::default());
     let supervised = start_supervisor(
         &config,
         &config_path,
-        known_users(&config, &news)?,
-        line.tasks.clone(),
+        known_users(&config, &snapshots)?,
+        shared.tasks.clone(),
         &mut registry,
         &cancel,
         &mut tasks,
     )
     .await
     .context("cannot start the supervisor of mysqld")?;
-    let (topology, kept) = kept_topology(&config.data_dir);
-    if let Some(kept) = &kept {
-        line.cluster_id.send_replace(kept.cluster_id.clone());
-    }
+    let (topology, kept) = kept_topology(&config.data_dir, &shared);
     let (elsewhere, questions) = asking();
     let tracing = start_tracing(&config, &mut registry, &cancel, &mut tasks)?;
-    let archives = line.archives(&config, &config_path)?;
+    let archives = tablet::archives(&config, &config_path, &shared.tasks)?;
     let (live, others) = (live.as_ref(), (elsewhere, archives));
     let router = start_router(&config, live, &topology, others, tracing, &mut registry)
         .context("cannot start the router")?;
     let own = (&config, config_path.as_path());
     let handle = supervised.as_ref().map(|(handle, ..)| handle);
-    let rows = row_checker(&config, &line, handle)?;
-    if let Some((handle, arrivals, known)) = &supervised {
-        line.learn_cluster_id(known);
-        let (tablet, routing) = ((handle, arrivals), (&topology, &news));
-        line.start_tablet(own, tablet, routing, (&cancel, &mut tasks))?;
+    let rows = row_checker(&config, &shared, handle)?;
+    if let Some((handle, _, known)) = &supervised {
+        shared.learn_cluster_id(known);
+        let (parts, routing) = ((handle, &shared.tasks), (&topology, &snapshots));
+        tablet::start(own, parts, routing, (&cancel, &mut tasks))?;
     }
-    let health = Health::new(handle, router.as_ref(), &line, &mut registry);
+    let health = Health::new(handle, router.as_ref(), &shared, &mut registry);
     let parts = (health, handle, rows);
     let problems = start_checks(&config, &topology, parts, &cancel, &mut tasks);
-    let mysqld = mysqld_figures(&config, &mut registry);
+    let mysqld = mysqld_metrics(&config, &mut registry);
     let registry = Arc::new(registry);
-    let inspector =
-        inspection::Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
-    let link = inspector.into_link(name(&config), &line, questions, router.as_ref());
-    tasks.spawn(link.run(line.way_to_leader(&config), cancel.clone()));
+    let inspector = Inspector::new(own, router.as_ref(), live, registry.clone(), problems)?;
+    let requests = Dispatcher::new(&config, inspector, router.as_ref(), &shared.tasks);
+    let (streams, link) = ((&shared, supervised.as_ref()), (name(&config), questions));
+    start_streams(streams, link, requests, (&cancel, &mut tasks));
     // Also without a router: the tablet needs the users' accounts for the routers of other hosts.
-    let publish = Holder(topology.clone(), news);
-    let routing = routing_watch(&config, &line, router.as_ref(), publish, kept);
+    let publish = RoutingPublisher(topology.clone(), snapshots);
+    let routing = routing_watch(&config, &shared, router.as_ref(), publish, kept);
     tasks.spawn(routing.run(cancel.clone()));
     let (started, is_started) = watch::channel(false);
     let shown = config.router.is_some().then(|| topology.clone());
@@ -139,7 +145,7 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
         registry,
         mysqld,
         reports: handle.map(|it| it.reports.clone()),
-        coordinator: line.connected.subscribe(),
+        coordinator: shared.connected.subscribe(),
         routing: Box::new(move || shown.as_ref().map(Topology::load)),
         started: is_started,
     };
@@ -147,13 +153,6 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     announce(&started);
     wait_for_signal().await?;
     stop(router, cancel, tasks).await;
-    Ok(())
-}
-
-async fn check_router_port(config: &Config) -> anyhow::Result<()> {
-    if let Some(section) = &config.router {
-        refuse_taken(section.listen).await?;
-    }
     Ok(())
 }
 
@@ -177,7 +176,7 @@ fn start_checks(
     }
     let (found, unresolved_names) = watch::channel(Vec::new());
     let (names, cancel) = (
-        names::check(config.clone(), topology.clone(), found),
+        host_names::check(config.clone(), topology.clone(), found),
         cancel.clone(),
     );
     tasks.spawn(async move {
@@ -196,17 +195,17 @@ fn start_checks(
 
 fn row_checker(
     config: &Config,
-    line: &Line,
+    shared: &Connections,
     supervisor: Option<&Handle>,
 ) -> anyhow::Result<Option<Arc<RowChecker>>> {
-    let (tls, state) = (config.peer_tls()?, line.tasks.row_check.clone());
+    let (tls, state) = (config.peer_tls()?, shared.tasks.row_check.clone());
     Ok(supervisor.map(|it| RowChecker::new(config, tls, it.reports.clone(), state)))
 }
 
-fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
+fn mysqld_metrics(config: &Config, registry: &mut Registry) -> Option<ServerMetrics> {
     let (_, mysqld) = config.tablet.as_ref()?;
     let layout = Layout::new(&config.data_dir, Some(&mysqld.data_dir));
-    Some(Figures::new(
+    Some(ServerMetrics::new(
         layout,
         config.credentials.admin.clone(),
         registry,
@@ -216,12 +215,12 @@ fn mysqld_figures(config: &Config, registry: &mut Registry) -> Option<Figures> {
 /// Whose accounts the supervisor keeps.
 fn known_users(
     config: &Config,
-    news: &watch::Sender<Arc<RoutingSnapshot>>,
+    snapshots: &watch::Sender<Arc<RoutingSnapshot>>,
 ) -> anyhow::Result<KnownUsers> {
     let section = config.router.as_ref();
     let own = section.map(|section| users::load(&section.users_file));
     Ok(KnownUsers {
-        news: news.subscribe(),
+        snapshots: snapshots.subscribe(),
         own: users::known(own.transpose()?.unwrap_or_default()),
     })
 }
@@ -229,20 +228,17 @@ fn known_users(
 /// How the router and the supervisor hear of keyspaces and users.
 fn routing_watch(
     config: &Config,
-    line: &Line,
+    shared: &Connections,
     router: Option<&RouterHandle>,
-    publish: Holder,
+    publish: RoutingPublisher,
     known: Option<Arc<RoutingSnapshot>>,
-) -> RoutingWatch<Holder> {
+) -> RoutingWatch<RoutingPublisher> {
     RoutingWatch {
-        coordinators: line.coordinators.clone(),
-        tls: line.tls.clone(),
+        shared: shared.clone(),
         data_dir: config.data_dir.clone(),
         known,
         router: router.map_or_else(|| name(config), |it| it.local_address().to_string()),
-        cluster_id: line.cluster_id.clone(),
         publish,
-        connected: line.connected.clone(),
     }
 }
 
@@ -256,18 +252,22 @@ fn name(config: &Config) -> String {
 }
 
 /// What the router serves from until a coordinator answers: the snapshot that an earlier life kept, if there is one.
-fn kept_topology(data_dir: &Path) -> (Topology, Option<Arc<RoutingSnapshot>>) {
+fn kept_topology(
+    data_dir: &Path,
+    shared: &Connections,
+) -> (Topology, Option<Arc<RoutingSnapshot>>) {
     let topology = Topology::default();
     let kept = load(data_dir).map(Arc::new);
     if let Some(kept) = &kept {
         tracing::info!(revision = %kept.version.revision, "serving from the saved routing snapshot until a coordinator answers");
         topology.publish(kept.clone());
+        shared.cluster_id.send_replace(kept.cluster_id.clone());
     }
     (topology, kept)
 }
 
 /// The pages are public to whoever reaches the port: there the agent alone shows a certificate, and none on loopback.
-async fn open_door(
+async fn open_http_port(
     config: &Config,
     registry: &mut Registry,
 ) -> anyhow::Result<(Incoming, Option<Live>)> {
@@ -296,9 +296,9 @@ async fn open_door(
 }
 
 /// Who wants to know the routing state: the router, and whoever keeps the accounts of its users.
-struct Holder(Topology, watch::Sender<Arc<RoutingSnapshot>>);
+struct RoutingPublisher(Topology, watch::Sender<Arc<RoutingSnapshot>>);
 
-impl Publish for Holder {
+impl Publish for RoutingPublisher {
     fn publish(&self, snapshot: Arc<RoutingSnapshot>) {
         self.1.send_if_modified(|known| {
             let is_new = known.cluster_id != snapshot.cluster_id
@@ -311,17 +311,39 @@ impl Publish for Holder {
     }
 }
 
-type Supervised = (
-    Handle,
-    watch::Sender<Option<crate::uplink::desired::Arrival>>,
-    String,
-);
+/// A running supervisor, where it receives desired states, and the cluster id that it has stored.
+type Supervised = (Handle, watch::Sender<Option<Arrival>>, String);
+
+/// Starts the streams that carry requests: the tablet's, if there is one, and the routers'.
+fn start_streams(
+    (shared, supervised): (&Connections, Option<&Supervised>),
+    (router, questions): (String, Questions),
+    requests: Arc<Dispatcher>,
+    (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
+) {
+    if let Some((handle, arrivals, _)) = supervised {
+        let uplink = Uplink {
+            shared: shared.clone(),
+            reports: handle.reports.clone(),
+            arrivals: arrivals.clone(),
+            requests: requests.clone(),
+        };
+        tasks.spawn(uplink.run(cancel.clone()));
+    }
+    let link = RouterLink {
+        shared: shared.clone(),
+        router,
+        questions,
+        requests,
+    };
+    tasks.spawn(link.run(supervised.is_some(), cancel.clone()));
+}
 
 async fn start_supervisor(
     config: &Config,
     config_path: &Path,
     users: KnownUsers,
-    line: TaskLine,
+    task_line: TaskLine,
     registry: &mut Registry,
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -330,7 +352,7 @@ async fn start_supervisor(
         return Ok(None);
     };
     let state = StateFile::open(&config.data_dir)?;
-    let order = KeptOrder::new(&config.data_dir);
+    let order = SavedDesired::new(&config.data_dir);
     let host = Host::open(
         config,
         tablet,
@@ -360,7 +382,12 @@ async fn start_supervisor(
     let (supervisor, handle) = Supervisor::new(record, host, state, order, arrived, metrics);
     tasks.spawn(supervisor.run(cancel.clone()));
     let host = (config, mysqld, std::path::absolute(config_path)?);
-    let runner = Runner::new(host, line, handle.reports.clone(), handle.installs.clone());
+    let runner = Runner::new(
+        host,
+        task_line,
+        handle.reports.clone(),
+        handle.installs.clone(),
+    );
     tasks.spawn(runner.run(cancel.clone()));
     tasks.spawn(error_log::look_after(
         Layout::new(&config.data_dir, Some(&mysqld.data_dir)),

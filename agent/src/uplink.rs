@@ -1,17 +1,83 @@
-//! The connection to the coordinators: sends reports, and receives desired states and routing snapshots.
+//! The connection to the coordinators: sends reports, and receives desired states, routing snapshots and requests.
 //!
 //! It follows the leader and reconnects indefinitely. Without a coordinator, the rest of the agent continues with its
 //! last known state.
 
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rand::seq::SliceRandom;
 use tokio::sync::watch;
-use vt_proto::cluster::{Kinship, kinship};
+use tonic::transport::Channel;
+use vt_proto::{
+    cluster::{Kinship, kinship},
+    topology::Endpoint,
+    wire::{SessionAnswer, SessionQuestion},
+};
+use vt_tls::live::Live;
+
+use self::report::TaskLine;
+use crate::config::Config;
 
 pub mod desired;
-pub mod kept;
 pub mod leader;
 pub mod report;
+pub mod router_link;
 pub mod routing;
-pub mod sessions;
+pub mod saved_desired;
+
+/// What this agent's lines to the coordinators have in common.
+#[derive(Clone, Default)]
+pub struct Connections {
+    /// In the order in which this agent tries them.
+    pub coordinators: Vec<Endpoint>,
+    /// None: plaintext.
+    pub tls: Option<Live>,
+    /// The cluster that it belongs to; empty before the first contact.
+    pub cluster_id: watch::Sender<String>,
+    /// Whether a leader listens.
+    pub connected: watch::Sender<bool>,
+    /// The connection of the tablet to the leader.
+    pub leader: watch::Sender<Option<Channel>>,
+    pub tasks: TaskLine,
+}
+
+impl Connections {
+    pub fn new(config: &Config, tls: Option<Live>) -> Self {
+        let mut coordinators = config.coordinators.clone();
+        coordinators.shuffle(&mut rand::rng());
+        Self {
+            coordinators,
+            tls,
+            ..Self::default()
+        }
+    }
+
+    /// The router may have heard of a newer group than its tablet.
+    pub fn learn_cluster_id(&self, of_tablet: &str) {
+        if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
+        {
+            self.cluster_id.send_replace(of_tablet.to_owned());
+        }
+    }
+}
+
+/// The stream on which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    Tablet,
+    Routers,
+}
+
+/// Both streams pass the leader's requests to it.
+pub trait RequestHandler: Send + Sync {
+    /// The future must run to its end even if the stream ends, because it may be changing data. None: send no answer.
+    fn answer(
+        self: Arc<Self>,
+        request: SessionQuestion,
+        stream: Stream,
+    ) -> BoxFuture<'static, Option<SessionAnswer>>;
+}
 
 /// Compares a cluster that a coordinator speaks for with the one that is known, and keeps the newest group of it. At the first contact
 /// nothing is known.
@@ -22,11 +88,11 @@ fn learn(known: &watch::Sender<String>, theirs: &str) -> Kinship {
             true => Kinship::Newer,
             false => kinship(theirs, ours),
         };
-        let is_news = relation == Kinship::Newer;
-        if is_news {
+        let is_newer = relation == Kinship::Newer;
+        if is_newer {
             theirs.clone_into(ours);
         }
-        is_news
+        is_newer
     });
     relation
 }

@@ -46,16 +46,17 @@ mod admission;
 mod coordinators;
 mod large_vschemas;
 mod leadership;
-mod leftovers;
+mod leftover_tables;
 mod lock_graph;
 mod lost;
 mod outgoing;
 mod passwords;
 mod prepared;
+mod requests;
+mod router_link;
 mod streams;
 mod users;
 mod views;
-mod waiting;
 mod workflows;
 mod write;
 
@@ -72,6 +73,19 @@ const REPORT_BYTES_MAX: usize = 4 << 20;
 const SESSIONS_BYTES_MAX: usize = 4 << 20;
 /// A router asks with two short texts.
 const WATCH_BYTES_MAX: usize = 4 << 10;
+
+/// Serves the three streams that an agent opens: `agent`, `routing` and `router_link`.
+#[derive(Clone)]
+struct AgentServices {
+    node: Handle,
+    streams: Arc<Streams>,
+    routers: Arc<routers::Routers>,
+    workflows: workflows::Workflows,
+    deadlocks: deadlocks::DeadlockSearch,
+    leadership: Leadership,
+    /// Ends all streams.
+    stop: CancellationToken,
+}
 
 /// All services but the transport of raft. `stop` ends the long streams, so that the server can end.
 pub fn routes(
@@ -91,19 +105,18 @@ pub fn routes(
     let records = RecordsServer::new(records::Records::new(node.clone(), stop.clone()));
     let backups = BackupsServer::new(backups::Backups::new(node.clone(), stores));
     let workflows = workflows::Workflows::new(node.clone(), streams.clone(), routers.clone());
-    let leadership = Leadership::of(node);
-    let uplink = agent::Uplink::new(node.clone(), streams, leadership.clone(), stop.clone());
-    let uplink = AgentUplinkServer::new(uplink);
-    let routing = routing::Watches::new(node.clone(), leadership.clone(), stop.clone());
-    let routing = RoutingServer::new(routing);
-    let routers = routers::Links::new(
-        node.clone(),
+    let for_agents = AgentServices {
+        node: node.clone(),
+        streams,
         routers,
-        workflows.clone(),
-        leadership,
-        stop.clone(),
-    );
-    let routers = RouterLinkServer::new(routers);
+        workflows: workflows.clone(),
+        deadlocks: Default::default(),
+        leadership: Leadership::of(node),
+        stop: stop.clone(),
+    };
+    let uplink = AgentUplinkServer::new(for_agents.clone());
+    let routing = RoutingServer::new(for_agents.clone());
+    let routers = RouterLinkServer::new(for_agents);
     let workflows = WorkflowsServer::new(workflows);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)

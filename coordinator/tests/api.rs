@@ -38,6 +38,8 @@ use vt_tls::listen::Limits;
 mod records;
 #[path = "api/refusals.rs"]
 mod refusals;
+#[path = "api/requests.rs"]
+mod requests;
 
 /// Longer than anything here may take on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -135,12 +137,16 @@ struct Agent {
 }
 
 async fn attach(channel: Channel, cluster_id: &str, report: wire::Report) -> Result<Agent, Status> {
-    let (reports, stream) = mpsc::channel(8);
     let message = AgentMessage {
         cluster_id: cluster_id.to_owned(),
         report: Some(report),
-        lost_answer: None,
+        ..Default::default()
     };
+    attach_with(channel, message).await
+}
+
+async fn attach_with(channel: Channel, message: AgentMessage) -> Result<Agent, Status> {
+    let (reports, stream) = mpsc::channel(8);
     reports.send(message).await.unwrap();
     let answer = AgentUplinkClient::new(channel)
         .attach(ReceiverStream::new(stream))
@@ -154,7 +160,7 @@ async fn attach(channel: Channel, cluster_id: &str, report: wire::Report) -> Res
 /// A router: what it knows, and how it hears of more.
 struct Router {
     known: Option<RoutingSnapshot>,
-    news: Streaming<wire::RoutingUpdate>,
+    feed: Streaming<wire::RoutingUpdate>,
     /// Messages with the whole state, and with changes.
     heard: (usize, usize),
 }
@@ -166,7 +172,7 @@ impl Router {
             after: known.as_ref().map(|known| known.version.into()),
             ..wire::WatchRoutingRequest::default()
         };
-        let news = eventually("a watch", async || {
+        let feed = eventually("a watch", async || {
             match RoutingClient::new(channel.clone())
                 .watch(request.clone())
                 .await
@@ -182,7 +188,7 @@ impl Router {
         .unwrap();
         Self {
             known,
-            news,
+            feed,
             heard: (0, 0),
         }
     }
@@ -194,7 +200,7 @@ impl Router {
                 if let Some(known) = self.known.as_ref().filter(|known| is_so(known)) {
                     return known.clone();
                 }
-                let message = self.news.message().await.unwrap().unwrap();
+                let message = self.feed.message().await.unwrap().unwrap();
                 let update = read_update(message, self.known.as_ref()).unwrap();
                 match update.delta {
                     None => self.heard.0 += 1,
@@ -517,7 +523,7 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
     }
     // All members come to one version, and so do their routers.
     let version = loop {
-        let current = |(_, node): &(String, Handle)| node.news().current().unwrap().version;
+        let current = |(_, node): &(String, Handle)| node.feed().current().unwrap().version;
         let versions: BTreeSet<_> = group.members.values().map(current).collect();
         if versions.len() == 1 {
             break versions.into_iter().next().unwrap();

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{
-    Status,
+    Response, Status,
     transport::{Channel, Endpoint as Dial},
 };
 use vt_proto::topology::Endpoint;
@@ -18,13 +18,15 @@ use vt_tls::{dial::connect_live, live::Live};
 pub const LEADER_KEY: &str = "vitrail-leader";
 /// A member that does not take a connection so soon is asked later.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// An answer to the opening of a stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first pause after a whole round in vain, and the longest.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Whom to ask next, and when.
 #[derive(Debug)]
-pub struct Search {
+pub struct LeaderSearch {
     /// Those of the configuration, and leaders that were named since: a member may have been replaced by one at another address.
     members: Vec<Endpoint>,
     next: usize,
@@ -34,7 +36,7 @@ pub struct Search {
     failures: u32,
 }
 
-impl Search {
+impl LeaderSearch {
     /// Starts at a member of the caller's choice, so that not everybody begins with the first.
     pub fn new(members: Vec<Endpoint>, start: usize) -> Self {
         assert!(!members.is_empty(), "the configuration names coordinators");
@@ -110,6 +112,16 @@ fn named_leader(status: &Status) -> Option<Endpoint> {
     crate::config::parse_endpoint(text).ok()
 }
 
+/// Waits until the coordinator has accepted a stream. `what` names it in the error.
+pub async fn open<T>(
+    what: &str,
+    opening: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded(format!("timed out opening {what}"));
+    let response = timeout(OPEN_TIMEOUT, opening).await.map_err(late)?;
+    response.map(Response::into_inner)
+}
+
 /// Opens a channel to a member: with the agent's certificate, or in plaintext where it has none. One that is gone without a word
 /// is noticed after twice `keepalive`: a ping, and no answer.
 pub async fn dial(
@@ -178,7 +190,7 @@ mod tests {
     /// It came into the group after the configuration was written.
     #[tokio::test]
     async fn a_leader_that_nobody_configured_is_found_again() {
-        let mut search = Search::new(vec![member(1), member(2)], 0);
+        let mut search = LeaderSearch::new(vec![member(1), member(2)], 0);
         for _ in 0..10 {
             search.next().await;
             search.failed(None);
@@ -192,7 +204,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_hint_is_followed_and_pauses_grow() {
-        let mut search = Search::new(vec![member(1), member(2), member(3)], 1);
+        let mut search = LeaderSearch::new(vec![member(1), member(2), member(3)], 1);
         assert_eq!(search.next().await, member(2));
         search.failed(Some(&not_leader("127.0.0.1:3")));
         assert_eq!(search.next().await, member(3));

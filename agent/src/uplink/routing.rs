@@ -4,6 +4,7 @@
 //! fetched again.
 
 use std::{
+    convert::Infallible,
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -11,10 +12,7 @@ use std::{
 };
 
 use prost::Message;
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use vt_proto::{
@@ -24,10 +22,10 @@ use vt_proto::{
     topology::Endpoint,
     wire::{self, WatchRoutingRequest, routing_client::RoutingClient},
 };
-use vt_tls::live::Live;
 
 use super::{
-    leader::{Search, dial},
+    Connections,
+    leader::{LeaderSearch, dial, open},
     learn,
 };
 use crate::guard::write_durably;
@@ -44,8 +42,6 @@ const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
 const SETTLED: Duration = Duration::from_secs(1);
 /// A member that is cut off is noticed sooner than a primary is replaced: until then the router does not learn of the new one.
 const KEEPALIVE: Duration = Duration::from_millis(450);
-/// An answer to the opening of the watch.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
@@ -57,26 +53,20 @@ pub trait Publish: Send + 'static {
 
 /// The watch of one router.
 pub struct RoutingWatch<P> {
-    /// In the order in which this router tries them.
-    pub coordinators: Vec<Endpoint>,
-    /// None: plaintext.
-    pub tls: Option<Live>,
+    pub shared: Connections,
     pub data_dir: PathBuf,
     /// What an earlier life kept.
     pub known: Option<Arc<RoutingSnapshot>>,
     /// For the log of the coordinator: which router this is.
     pub router: String,
-    pub cluster_id: watch::Sender<String>,
     pub publish: P,
-    /// Whether a coordinator answers.
-    pub connected: watch::Sender<bool>,
 }
 
 impl<P: Publish> RoutingWatch<P> {
     /// Watches until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.take_revocations();
-        let mut search = Search::new(self.coordinators.clone(), 0);
+        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
         let mut saver = Saver {
             path: self.data_dir.join(SNAPSHOT_FILE),
             kept: self.known.clone(),
@@ -85,16 +75,17 @@ impl<P: Publish> RoutingWatch<P> {
             turn: Arc::default(),
         };
         loop {
-            let line = async {
+            let stream = async {
                 let member = search.next().await;
-                let ended = self.line(&member, &mut search, &mut saver).await;
+                let Err(ended) = self.run_stream(&member, &mut search, &mut saver).await;
                 (member, ended)
             };
             let (member, ended) = tokio::select! {
                 () = cancel.cancelled() => break,
-                over = line => over,
+                over = stream => over,
             };
-            self.connected
+            self.shared
+                .connected
                 .send_if_modified(|is| std::mem::replace(is, false));
             tracing::debug!(member = %member.host, port = member.port, %ended, "the stream of routing updates ended");
             search.failed(Some(&ended));
@@ -104,41 +95,32 @@ impl<P: Publish> RoutingWatch<P> {
         saver.save().await;
     }
 
-    async fn line(&mut self, member: &Endpoint, search: &mut Search, saver: &mut Saver) -> Status {
-        let channel = match dial(member, self.tls.as_ref(), KEEPALIVE).await {
-            Ok(channel) => channel,
-            Err(status) => return status,
-        };
+    async fn run_stream(
+        &mut self,
+        member: &Endpoint,
+        search: &mut LeaderSearch,
+        saver: &mut Saver,
+    ) -> Result<Infallible, Status> {
+        let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
         let mut client = RoutingClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
         let opening = client.watch(WatchRoutingRequest {
-            cluster_id: self.cluster_id.borrow().clone(),
+            cluster_id: self.shared.cluster_id.borrow().clone(),
             router: self.router.clone(),
             after: self.known.as_ref().map(|known| known.version.into()),
             relay: false,
         });
-        let mut inbox = match timeout(OPEN_TIMEOUT, opening).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return status,
-            Err(_) => {
-                return Status::deadline_exceeded(
-                    "timed out opening the stream of routing updates",
-                );
-            }
-        };
+        let mut inbox = open("the stream of routing updates", opening).await?;
         let settled = sleep_until(Instant::now() + SETTLED);
         tokio::pin!(settled);
         let mut is_settled = false;
         loop {
             let due = saver.due.unwrap_or_else(|| Instant::now() + SAVE_PERIOD);
             let heard = tokio::select! {
-                message = inbox.message() => match message {
-                    Ok(Some(message)) => match self.take(message, saver) {
-                        Ok(()) => true,
-                        Err(status) => return status,
-                    },
-                    Ok(None) => return Status::unavailable("the coordinator ended the stream of routing updates"),
-                    Err(status) => return status,
-                },
+                message = inbox.message() => {
+                    let ended = || Status::unavailable("the coordinator ended the stream of routing updates");
+                    self.take(message?.ok_or_else(ended)?, saver)?;
+                    true
+                }
                 () = &mut settled, if !is_settled => true,
                 () = sleep_until(due) => {
                     saver.save().await;
@@ -148,7 +130,8 @@ impl<P: Publish> RoutingWatch<P> {
             if heard && !is_settled {
                 is_settled = true;
                 search.succeeded(member);
-                self.connected
+                self.shared
+                    .connected
                     .send_if_modified(|is| !std::mem::replace(is, true));
             }
         }
@@ -168,10 +151,10 @@ impl<P: Publish> RoutingWatch<P> {
                 return Err(Status::data_loss(error.to_string()));
             }
         };
-        match learn(&self.cluster_id, &snapshot.cluster_id) {
+        match learn(&self.shared.cluster_id, &snapshot.cluster_id) {
             Kinship::Same | Kinship::Newer => {}
             Kinship::Older => {
-                tracing::error!(theirs = %snapshot.cluster_id, ours = %*self.cluster_id.borrow(),
+                tracing::error!(theirs = %snapshot.cluster_id, ours = %*self.shared.cluster_id.borrow(),
                     "refused the routing state of an older coordinator group: stop its coordinators permanently");
                 return Err(Status::permission_denied(
                     "the coordinator belongs to an older group",
@@ -196,7 +179,7 @@ impl<P: Publish> RoutingWatch<P> {
 
     /// This closes the agent's connections to a coordinator whose certificate is revoked, and refuses new ones.
     fn take_revocations(&self) {
-        if let (Some(tls), Some(known)) = (&self.tls, &self.known) {
+        if let (Some(tls), Some(known)) = (&self.shared.tls, &self.known) {
             tls.revoked()
                 .replace(known.revoked.iter().cloned().collect());
         }

@@ -4,17 +4,14 @@
 use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
-    convert::parse,
     ids::{ReplicaSetName, TabletAlias},
-    wire::{self, lost_request::What},
+    wire::{self, session_question::What},
 };
 
 use super::{
-    error,
-    lost::ask,
-    require_leader,
+    error, require_leader,
     streams::Streams,
-    write::{CONFLICTS_MAX, write},
+    write::{CONFLICTS_MAX, answer, write},
 };
 use crate::node::Handle;
 
@@ -25,9 +22,9 @@ pub(super) async fn list(
     request: wire::ListPreparedRequest,
 ) -> Result<Response<wire::ListPreparedResponse>, Status> {
     require_leader(&node.status().borrow())?;
-    let primary = holder(node, &name(&request.replica_set)?).await?;
+    let primary = holder(node, &error::field("replica_set", &request.replica_set)?).await?;
     let what = What::ListPrepared(wire::ListPrepared {});
-    let answer = ask(streams, &primary, String::new(), what).await?;
+    let answer = streams.ask(&primary, what).await?;
     Ok(Response::new(wire::ListPreparedResponse {
         transactions: answer.prepared,
         tablet: primary.to_string(),
@@ -40,7 +37,7 @@ pub(super) async fn end(
     streams: &Streams,
     request: wire::EndPreparedRequest,
 ) -> Result<Response<wire::WriteResponse>, Status> {
-    let set = name(&request.replica_set)?;
+    let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
     let transaction = request
         .transaction
         .ok_or_else(|| Status::invalid_argument("the request names no transaction"))?;
@@ -54,16 +51,8 @@ pub(super) async fn end(
         transaction: Some(transaction),
         commit,
     });
-    ask(streams, &primary, String::new(), what).await?;
-    let revision = written.revision;
-    Ok(Response::new(wire::WriteResponse {
-        revision,
-        warnings: Vec::new(),
-    }))
-}
-
-fn name(text: &str) -> Result<ReplicaSetName, Status> {
-    parse("replica_set", text).map_err(|error| error::of_conversion(&error))
+    streams.ask(&primary, what).await?;
+    answer(written)
 }
 
 async fn holder(node: &Handle, set: &ReplicaSetName) -> Result<TabletAlias, Status> {

@@ -1,14 +1,12 @@
 //! Streams routing to routers: first what they lack, then each change; a slow router skips to the newest. Every member
 //! serves it: a follower relays the leader's updates, and ends its streams when it has no contact with a leader.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{mpsc, watch},
+    sync::watch,
     time::{Instant, sleep_until},
 };
-use tokio_stream::Stream;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 use tracing::debug;
 use vt_proto::{
@@ -17,42 +15,18 @@ use vt_proto::{
 };
 
 use super::{
-    error,
-    leadership::Leadership,
-    outgoing::{Item, outgoing},
+    AgentServices, error,
+    outgoing::{Messages, Outgoing, outgoing},
     require_cluster, require_leader,
 };
-use crate::{
-    news::{News, Piece},
-    node::Handle,
-};
+use crate::routing_feed::{FeedMessage, RoutingFeed};
 
 /// Between two messages to one router: in a storm of changes it gets them together.
 const SPACING: Duration = Duration::from_millis(5);
 
-type Outgoing = mpsc::Sender<Item<RoutingUpdate>>;
-
-/// The service.
-pub struct Watches {
-    node: Handle,
-    leadership: Leadership,
-    stop: CancellationToken,
-}
-
-impl Watches {
-    /// The service of this node; `stop` ends its streams.
-    pub fn new(node: Handle, leadership: Leadership, stop: CancellationToken) -> Self {
-        Self {
-            node,
-            leadership,
-            stop,
-        }
-    }
-}
-
 #[tonic::async_trait]
-impl Routing for Watches {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<RoutingUpdate, Status>> + Send>>;
+impl Routing for AgentServices {
+    type WatchStream = Messages<RoutingUpdate>;
 
     async fn watch(
         &self,
@@ -64,17 +38,17 @@ impl Routing for Watches {
         if request.relay {
             require_leader(&status.borrow())?;
         }
-        let (news, lost) = (self.node.news(), self.node.lost());
+        let (feed, lost) = (self.node.feed(), self.node.lost());
         let after = request.after.map(Into::into);
-        if !request.relay && (news.current().is_none() || is_useless(&news, &lost, after)) {
+        if !request.relay && (feed.current().is_none() || is_useless(&feed, &lost, after)) {
             return Err(error::retry(
                 "this coordinator has no contact with a leader: ask another coordinator".to_owned(),
             ));
         }
         debug!(router = %request.router, relay = request.relay, "a router subscribed to routing updates");
         let (outgoing, messages) = outgoing();
-        let reader = Reader {
-            news,
+        let reader = RoutingSubscriber {
+            feed,
             at: after,
             outgoing: outgoing.clone(),
         };
@@ -83,7 +57,7 @@ impl Routing for Watches {
             let end = tokio::select! {
                 end = reader.run(lost) => end,
                 end = leadership.lost(), if request.relay => end,
-                () = stop.cancelled() => error::retry("this coordinator is stopping".to_owned()),
+                () = stop.cancelled() => error::stopping(),
                 () = outgoing.closed() => return,
             };
             // Full means that a message is still under way to a slow router; dropping the channel ends the stream after it.
@@ -94,29 +68,33 @@ impl Routing for Watches {
 }
 
 /// Without a leader there is nothing to tell but what others may not know.
-fn is_useless(news: &News, lost: &watch::Receiver<bool>, after: Option<RoutingVersion>) -> bool {
-    *lost.borrow() && news.next(after).is_none()
+fn is_useless(
+    feed: &RoutingFeed,
+    lost: &watch::Receiver<bool>,
+    after: Option<RoutingVersion>,
+) -> bool {
+    *lost.borrow() && feed.next(after).is_none()
 }
 
 /// One router: where it is, and how it is reached.
-struct Reader {
-    news: Arc<News>,
+struct RoutingSubscriber {
+    feed: Arc<RoutingFeed>,
     at: Option<RoutingVersion>,
-    outgoing: Outgoing,
+    outgoing: Outgoing<RoutingUpdate>,
 }
 
-impl Reader {
+impl RoutingSubscriber {
     /// Sends what is new until the router goes, or until there is no leader to hear news of.
     async fn run(mut self, mut lost: watch::Receiver<bool>) -> Status {
-        let mut versions = self.news.versions();
+        let mut versions = self.feed.versions();
         loop {
             versions.mark_unchanged();
-            while self.news.next(self.at).is_some() {
+            while self.feed.next(self.at).is_some() {
                 let Ok(permit) = self.outgoing.reserve().await else {
                     return Status::cancelled("the router has disconnected");
                 };
                 // Looked up only now: the router took its time.
-                if let Some(Piece { to, update }) = self.news.next(self.at) {
+                if let Some(FeedMessage { to, update }) = self.feed.next(self.at) {
                     self.at = Some(to);
                     permit.send(Box::new(Ok(update)));
                 }
@@ -124,7 +102,7 @@ impl Reader {
             }
             tokio::select! {
                 changed = versions.changed() => if changed.is_err() {
-                    return error::retry("this coordinator is stopping".to_owned());
+                    return error::stopping();
                 },
                 // It has been told everything that is known here.
                 _ = lost.wait_for(|lost| *lost) => {
@@ -137,12 +115,13 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc;
     use vt_proto::{epoch::Revision, routing, wire::routing_update::Update};
 
     use super::*;
-    use crate::api::outgoing::OUTGOING_MAX;
+    use crate::api::outgoing::{Item, OUTGOING_MAX};
 
-    fn publish(news: &News, health: u64) {
+    fn publish(feed: &RoutingFeed, health: u64) {
         let snapshot = routing::RoutingSnapshot {
             version: RoutingVersion {
                 revision: Revision(1),
@@ -150,7 +129,7 @@ mod tests {
             },
             ..routing::RoutingSnapshot::default()
         };
-        news.take(routing::RoutingUpdate {
+        feed.take(routing::RoutingUpdate {
             snapshot: Arc::new(snapshot),
             delta: None,
         });
@@ -158,12 +137,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_reader_skips_and_a_lost_member_ends_after_what_it_knows() {
-        let news = Arc::new(News::default());
-        publish(&news, 1);
+        let feed = Arc::new(RoutingFeed::default());
+        publish(&feed, 1);
         let (lost, is_lost) = watch::channel(true);
         let (outgoing, mut incoming) = mpsc::channel(OUTGOING_MAX);
-        let reader = |at| Reader {
-            news: news.clone(),
+        let reader = |at| RoutingSubscriber {
+            feed: feed.clone(),
             at,
             outgoing: outgoing.clone(),
         };
@@ -173,15 +152,15 @@ mod tests {
         assert_eq!(task.await.unwrap().code(), tonic::Code::Unavailable);
 
         lost.send_replace(false);
-        let at = news.current().unwrap().version;
+        let at = feed.current().unwrap().version;
         let task = tokio::spawn(reader(Some(at)).run(is_lost));
         for health in 2..=9 {
-            publish(&news, health);
+            publish(&feed, health);
             tokio::task::yield_now().await;
         }
         // At most the one that was under way and all others together.
         let mut taken = 0;
-        while *news.versions().borrow() != known(&mut incoming).await {
+        while *feed.versions().borrow() != known(&mut incoming).await {
             taken += 1;
         }
         assert!(taken <= 1);

@@ -3,14 +3,12 @@
 use tonic::Status;
 use vt_coordinator_core::{Core, intent};
 use vt_proto::{
-    convert::parse,
     ids::{KeyspaceName, ReplicaSetName},
-    wire::{self, lost_request::What},
+    wire::{self, session_question::What},
 };
 
 use super::{
     error,
-    lost::ask,
     routers::Routers,
     streams::Streams,
     table_sizes,
@@ -37,9 +35,8 @@ pub(super) async fn purge(
     streams: &Streams,
     request: wire::PurgeKeyspaceRequest,
 ) -> Result<wire::PurgeKeyspaceResponse, Status> {
-    let invalid = |error| error::of_conversion(&error);
-    let name: KeyspaceName = parse("keyspace", &request.name).map_err(invalid)?;
-    let set: ReplicaSetName = parse("replica_set", &request.replica_set).map_err(invalid)?;
+    let name: KeyspaceName = error::field("keyspace", &request.name)?;
+    let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
     let (of, on) = (name.clone(), set.clone());
     let make =
         move |core: &Core, id: &str, now| intent::purge_keyspace(core.state(), &of, &on, id, now);
@@ -51,7 +48,7 @@ pub(super) async fn purge(
     let what = What::DropSchemas(wire::DropSchemas {
         keyspace: request.name,
     });
-    let answer = ask(streams, &primary, String::new(), what).await?;
+    let answer = streams.ask(&primary, what).await?;
     let done = answer.dropped_schemas.unwrap_or_default();
     Ok(wire::PurgeKeyspaceResponse {
         dropped: done.dropped,

@@ -1,0 +1,246 @@
+//! The stream that every agent opens to the leader for requests. It carries this router's requests to the leader and
+//! to other routers, and passes theirs to the handler, even at an agent without a router.
+
+use std::{sync::Arc, time::Duration};
+
+use prost::Message as _;
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+    time::sleep,
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Status, transport::Channel};
+use vt_proto::{
+    requests::WaitingCallers,
+    wire::{
+        RouterMessage, SessionAnswers, SessionQuestion, router_link_client::RouterLinkClient,
+        router_message, router_order,
+    },
+};
+use vt_router::elsewhere::{Question, Questions};
+
+use super::{
+    Connections, RequestHandler, Stream,
+    leader::{LeaderSearch, dial, open},
+    routing::MESSAGE_LENGTH_MAX,
+};
+
+/// Messages on their way into the stream: more than this means that nobody reads, and the line is given up.
+const OUTBOX_MAX: usize = 64;
+/// On a line of its own, a leader that is gone without a word is noticed after twice this.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+/// Until a stream that ended is opened again over the same connection.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The leader ends the stream at a message of more than 4 MiB.
+const QUESTION_BYTES_MAX: usize = 3 << 20;
+/// Requests of this router that wait for an answer. A working leader refuses them long before.
+const WAITING_MAX: usize = 4_096;
+
+/// The line of one router.
+pub struct RouterLink {
+    pub shared: Connections,
+    /// By what name others are told of this router.
+    pub router: String,
+    pub questions: Questions,
+    pub requests: Arc<dyn RequestHandler>,
+}
+
+impl RouterLink {
+    /// Keeps the line up until cancelled.
+    pub async fn run(mut self, has_tablet: bool, cancel: CancellationToken) {
+        if has_tablet {
+            cancel.run_until_cancelled(self.run_beside()).await;
+        } else {
+            cancel.run_until_cancelled(self.run_alone()).await;
+        }
+    }
+
+    /// A tablet has a connection to the leader already.
+    async fn run_beside(&mut self) {
+        let mut channel = self.shared.leader.subscribe();
+        while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
+            if let Some(found) = found {
+                let ended = self.run_stream(found, || {}).await;
+                tracing::debug!(%ended, "the stream to the other routers ended");
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// A router without a tablet looks for the leader itself.
+    async fn run_alone(&mut self) {
+        let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
+        loop {
+            let member = search.next().await;
+            let ended = match dial(&member, self.shared.tls.as_ref(), KEEPALIVE).await {
+                Ok(channel) => self.run_stream(channel, || search.succeeded(&member)).await,
+                Err(status) => status,
+            };
+            tracing::debug!(member = %member.host, port = member.port, %ended, "the stream to the other routers ended");
+            search.failed(Some(&ended));
+        }
+    }
+
+    /// One stream, from its opening to its end.
+    async fn run_stream(&mut self, channel: Channel, opened: impl FnOnce()) -> Status {
+        let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
+        let hello = router_message::What::Router(self.router.clone());
+        if let Err(status) = self.send(&outbox, hello) {
+            return status;
+        }
+        let mut client =
+            RouterLinkClient::new(channel).max_decoding_message_size(MESSAGE_LENGTH_MAX);
+        let opening = client.join(ReceiverStream::new(stream));
+        let mut orders = match open("the stream", opening).await {
+            Ok(orders) => orders,
+            Err(status) => return status,
+        };
+        opened();
+        self.questions.is_connected.send_replace(true);
+        let mut pending = PendingRequests::new();
+        let mut answering = JoinSet::new();
+        let ended = loop {
+            let sent = tokio::select! {
+                Some(answered) = answering.join_next() => match answered {
+                    Ok(Some(answer)) => self.send(&outbox, router_message::What::Answer(answer)),
+                    _ => Ok(()),
+                },
+                order = orders.message() => match order {
+                    Ok(Some(order)) => match order.what {
+                        Some(router_order::What::Question(request)) => {
+                            answering.spawn(self.requests.clone().answer(request, Stream::Routers));
+                            Ok(())
+                        }
+                        Some(router_order::What::Answers(answers)) => {
+                            pending.answered(answers);
+                            Ok(())
+                        }
+                        // Of a newer coordinator.
+                        None => Ok(()),
+                    },
+                    Ok(None) => Err(Status::unavailable("the coordinator ended the stream")),
+                    Err(status) => Err(status),
+                },
+                Some(question) = self.questions.questions.recv() => match refuse_if_too_large(question) {
+                    Some(question) => self.send(&outbox, router_message::What::Question(pending.add(question))),
+                    None => Ok(()),
+                }
+            };
+            if let Err(status) = sent {
+                break status;
+            }
+        };
+        answering.detach_all();
+        self.questions.is_connected.send_replace(false);
+        ended
+    }
+
+    fn send(
+        &self,
+        outbox: &mpsc::Sender<RouterMessage>,
+        what: router_message::What,
+    ) -> Result<(), Status> {
+        let message = RouterMessage {
+            cluster_id: self.shared.cluster_id.borrow().clone(),
+            what: Some(what),
+        };
+        outbox.try_send(message).map_err(|_| {
+            Status::unavailable("the coordinator is not reading this router's messages")
+        })
+    }
+}
+
+/// None if it is refused: the stream, which all sessions share, would break.
+fn refuse_if_too_large(question: Question) -> Option<Question> {
+    let bytes = question.question.encoded_len();
+    if bytes <= QUESTION_BYTES_MAX {
+        return Some(question);
+    }
+    let refused = Some(format!(
+        "the request to the coordinator has {bytes} bytes, but the limit is {QUESTION_BYTES_MAX} (3 MiB)"
+    ));
+    // The session may have given up.
+    let _ = question.answers.send(SessionAnswers {
+        refused,
+        ..SessionAnswers::default()
+    });
+    None
+}
+
+/// This router's requests on one stream that wait for their answers.
+struct PendingRequests(WaitingCallers<oneshot::Sender<SessionAnswers>>);
+
+impl PendingRequests {
+    fn new() -> Self {
+        Self(WaitingCallers::new(WAITING_MAX, oneshot::Sender::is_closed))
+    }
+
+    fn add(&mut self, question: Question) -> SessionQuestion {
+        SessionQuestion {
+            id: self.0.add(question.answers),
+            ..question.question
+        }
+    }
+
+    fn answered(&mut self, answers: SessionAnswers) {
+        if let Some(waiter) = self.0.take(answers.id) {
+            // Who asked may have given up.
+            let _ = waiter.send(answers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vt_router::elsewhere::{Unasked, asking};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_that_would_break_the_stream_is_refused_with_the_limit() {
+        let (elsewhere, mut line) = asking();
+        line.is_connected.send_replace(true);
+        let question = SessionQuestion {
+            user: "x".repeat(QUESTION_BYTES_MAX),
+            ..SessionQuestion::default()
+        };
+        let (answered, sent) = tokio::join!(elsewhere.ask(question), async {
+            refuse_if_too_large(line.questions.recv().await.unwrap())
+        });
+        assert!(sent.is_none());
+        assert!(answered.unwrap_err().to_string().contains("3 MiB"));
+    }
+
+    #[tokio::test]
+    async fn who_asks_hears_when_nobody_can_be_asked() {
+        let (elsewhere, mut line) = asking();
+        let ask = || elsewhere.ask(SessionQuestion::default());
+        assert_eq!(ask().await, Err(Unasked::NoLeader));
+
+        line.is_connected.send_replace(true);
+        assert_eq!(ask().await, Err(Unasked::Late));
+        let mut pending = PendingRequests::new();
+        let late = pending.add(line.questions.recv().await.unwrap());
+
+        let answers = |id| SessionAnswers {
+            id,
+            silent: vec!["zone1-102".to_owned()],
+            ..SessionAnswers::default()
+        };
+        let (answered, ()) = tokio::join!(ask(), async {
+            let question = pending.add(line.questions.recv().await.unwrap());
+            assert!(pending.0.take(late.id).is_none(), "its caller gave up");
+            pending.answered(answers(late.id));
+            pending.answered(answers(question.id));
+        });
+        assert_eq!(answered.unwrap().silent, ["zone1-102"]);
+
+        let (answered, ()) = tokio::join!(ask(), async {
+            drop(line.questions.recv().await);
+        });
+        assert_eq!(answered, Err(Unasked::NoLeader), "the line ended");
+    }
+}
