@@ -3,6 +3,7 @@
 use std::{env, error::Error, fs, path::PathBuf};
 
 use prost::Message;
+use tonic_prost_build::Builder;
 
 const FILES: &[&str] = &[
     "topology.proto",
@@ -23,13 +24,50 @@ const FILES: &[&str] = &[
     "storage.proto",
 ];
 
+/// vtctl prints these messages as they are, so their fields and the order of those are public. `coordinator/vtctl/tests/json`
+/// pins both.
+const PRINTED: &str = "ClusterView ConnectedCertificate CoordinatorView Count Evidence Finding \
+    ListCertificatesResponse LostTransactions TableDifference TaskProblem TendStoreResponse";
+/// vtctl also reads these from files.
+const PRINTED_AND_READ: &str =
+    "FinishedEpoch Hold RestoreFacts Revocation RoutingRule RoutingRules Store";
+const NULL_IF_EMPTY: &str = r#"serialize_with = "null_if_empty""#;
+const SERDE_FIELDS: &[(&str, &str)] = &[
+    ("Finding.replica_set", NULL_IF_EMPTY),
+    ("LostTransactions.cut_at", NULL_IF_EMPTY),
+    (
+        "Revocation.link_ends_unix_ms",
+        r#"skip_serializing_if = "Option::is_none""#,
+    ),
+    ("RoutingRules.rules", "default"),
+    // Vitess writes both spellings.
+    ("RoutingRule.from_table", r#"alias = "fromTable""#),
+    ("RoutingRule.to_tables", r#"default, alias = "toTables""#),
+];
+
+fn with_serde(mut builder: Builder) -> Builder {
+    let path = |name| format!(".vitrail.v1.{name}");
+    for name in PRINTED.split(' ') {
+        builder = builder.message_attribute(path(name), "#[derive(serde::Serialize)]");
+    }
+    for name in PRINTED_AND_READ.split(' ') {
+        let derive =
+            "#[derive(serde::Serialize, serde::Deserialize)] #[serde(deny_unknown_fields)]";
+        builder = builder.message_attribute(path(name), derive);
+    }
+    for (name, options) in SERDE_FIELDS {
+        builder = builder.field_attribute(path(name), format!("#[serde({options})]"));
+    }
+    builder
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(FILES, ["proto"])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("vitrail.v1.bin"), descriptors.encode_to_vec())?;
     let rpc = env::var_os("CARGO_FEATURE_RPC").is_some();
-    tonic_prost_build::configure()
+    with_serde(tonic_prost_build::configure())
         .build_client(rpc)
         .build_server(rpc)
         .codec_path("crate::codec::Codec")

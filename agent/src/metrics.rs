@@ -236,7 +236,7 @@ impl SupervisorMetrics {
         self.replica_heartbeat_age_ms
             .set(replication.map_or(Some(0), |channel| channel.heartbeat_age_ms));
         self.semi_sync_wait_sessions.set(i64::from(wait_sessions));
-        let lost = report.lost.kept.iter();
+        let lost = report.lost.iter();
         self.lost_transactions
             .set(number(lost.map(|lost| lost.transactions).sum()));
         self.disk_free_bytes.set(report.disk_free_bytes);

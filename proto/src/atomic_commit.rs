@@ -172,12 +172,6 @@ impl TransactionMode {
             Self::TwoPhases => "twopc",
         }
     }
-
-    /// As a keyspace's setting is sent and stored: empty for the default.
-    #[must_use]
-    pub fn setting(mode: Option<Self>) -> String {
-        mode.map_or("", Self::name).to_owned()
-    }
 }
 
 impl FromStr for TransactionMode {

@@ -2,21 +2,24 @@
 //! no I/O.
 //!
 //! Conversion to protobuf cannot fail (`From`). Conversion from protobuf validates everything (`TryFrom`), and an error
-//! names the invalid field.
+//! names the invalid field. Most conversions are only a list of fields: see `messages!` in `field`.
 
 use std::{fmt::Display, str::FromStr};
+
+#[macro_use]
+mod field;
 
 mod agent;
 mod backups;
 mod follow;
-mod hold;
-mod revocation;
 mod routing;
 mod topology;
 mod user;
 
 pub use routing::{UpdateError, read_update};
 pub use user::{grants, password_hashes};
+
+const MISSING: &str = "it is missing";
 
 /// A message that does not say what it must, and where.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +42,7 @@ impl ConvertError {
 
     /// The field must be set and is not.
     pub fn missing(field: &str) -> Self {
-        Self::new(field, "it is missing")
+        Self::new(field, MISSING)
     }
 
     /// The same mistake seen from the message that holds the field's message as `parent`.
@@ -59,16 +62,6 @@ where
 {
     let value = value.ok_or_else(|| ConvertError::missing(field))?;
     D::try_from(value).map_err(|error| error.within(field))
-}
-
-/// The domain form of a message that may be there.
-pub fn optional<W, D>(field: &str, value: Option<W>) -> Result<Option<D>, ConvertError>
-where
-    D: TryFrom<W, Error = ConvertError>,
-{
-    value
-        .map(|value| D::try_from(value).map_err(|error| error.within(field)))
-        .transpose()
 }
 
 /// The domain form of each message of a list; the mistake names the position, as in `shards[2].range`.

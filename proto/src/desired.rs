@@ -1,6 +1,7 @@
 //! The desired state of one tablet. It is a pure function of the replicated records, so every coordinator computes the
 //! same one.
 
+pub use crate::wire::{Candidacy, SchemaTask};
 use crate::{
     epoch::{Epoch, Generation, Incarnation},
     follow::Follow,
@@ -10,15 +11,6 @@ use crate::{
     topology::{Endpoint, FinishedEpoch},
     wire::WorkflowOrders,
 };
-
-/// DDL to carry out on the primary.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SchemaTask {
-    pub id: u64,
-    /// The MySQL schema it applies to.
-    pub schema: String,
-    pub statements: Vec<String>,
-}
 
 /// What this tablet should become.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,19 +51,10 @@ pub enum Goal {
         acker: bool,
         /// What was kept of the epochs before: transactions of an ended epoch beyond it must be cut before mysqld starts.
         history: Vec<FinishedEpoch>,
+        /// `Prepares`: it becomes primary soon, so it does now what writers would otherwise wait for, and reports `prepared`.
+        /// `Awaited`: writers are held until it reports that it has received everything.
         candidacy: Candidacy,
     },
-}
-
-/// What a replica has to do with a planned switchover.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Candidacy {
-    #[default]
-    None,
-    /// It is to become primary as soon as it is near: do beforehand what writers would wait for, and report `prepared`.
-    Prepares,
-    /// Writers are held until it has said that it received everything.
-    Awaited,
 }
 
 /// The whole of what one agent should make true.

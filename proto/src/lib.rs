@@ -36,7 +36,8 @@ pub mod topology;
 pub mod user;
 pub mod workflow;
 
-/// What travels between processes, generated from `proto/*.proto`. Other code uses the domain types above.
+/// What travels between processes, generated from `proto/*.proto`. A message has a domain type above only if that has
+/// parsed or validated fields.
 #[allow(
     clippy::too_many_lines,
     clippy::large_enum_variant,
@@ -47,4 +48,9 @@ pub mod wire {
     /// The descriptors of all messages and services, for gRPC reflection.
     pub const FILE_DESCRIPTOR_SET: &[u8] =
         include_bytes!(concat!(env!("OUT_DIR"), "/vitrail.v1.bin"));
+
+    /// For the fields that `build.rs` names.
+    fn null_if_empty<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+        serde::Serialize::serialize(&(!text.is_empty()).then_some(text), serializer)
+    }
 }

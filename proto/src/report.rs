@@ -1,5 +1,6 @@
 //! An agent's report on the state of its host. Health data is never written to the Raft log; only decisions are.
 
+pub use crate::wire::{LockHolder, LockQueue, SchemaResult};
 use crate::{
     epoch::{Epoch, Generation, Incarnation},
     follow::Followed,
@@ -84,13 +85,6 @@ pub struct GtidPosition {
     pub received: GtidSet,
 }
 
-/// The outcome of one schema change on this primary.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SchemaResult {
-    pub id: u64,
-    pub error: Option<String>,
-}
-
 /// Why a write does not come back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteCause {
@@ -165,33 +159,6 @@ pub struct Lost {
     pub left_out: u32,
 }
 
-/// The connection that a queue waits for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LockHolder {
-    /// As in mysqld's process list.
-    pub connection: u64,
-    pub user: String,
-    /// An application's: not of an agent, a backup or the host's root user.
-    pub is_client: bool,
-    /// None while it runs a statement.
-    pub idle_ms: Option<u64>,
-}
-
-/// Those who wait for a metadata lock on one object, or an applier that waits for a row. It has no text of statements, which may hold
-/// users' data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LockQueue {
-    /// As in `table shop.orders`.
-    pub object: String,
-    /// Of the longest wait.
-    pub waited_ms: u64,
-    /// How many wait besides the applier.
-    pub statements: u32,
-    pub stops_applier: bool,
-    /// None where no connection holds the lock, as with a prepared XA transaction.
-    pub holder: Option<LockHolder>,
-}
-
 /// What is true on one host at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
@@ -242,7 +209,9 @@ pub struct Report {
     /// None before the first answer, and from agents that do not probe.
     pub disk_probe: Option<DiskProbe>,
     /// What was cut off here and nobody has removed yet.
-    pub lost: Lost,
+    pub lost: Vec<LostTransactions>,
+    /// How many older entries `lost` omits.
+    pub lost_left_out: u32,
     /// Its guard was told to end, and waits for this primary to hand over.
     pub stop_asked: bool,
     /// As MySQL counts it: 8.4.3 is 80403. None while mysqld does not answer, and from agents that do not say it.
@@ -263,6 +232,7 @@ pub struct Report {
     /// Its host has no processor time to give: whoever is late there may be well.
     pub starved: bool,
     /// The queue with the longest wait. None if there is none, and from agents that do not look.
+    /// It must not contain the text of statements, which may hold users' data.
     pub lock_queue: Option<Box<LockQueue>>,
     /// None unless it follows an old server, or has yet to leave one.
     pub followed: Option<Followed>,
@@ -273,6 +243,55 @@ pub struct Report {
 }
 
 impl Report {
+    /// The report of an agent that has observed nothing yet. Tests derive their reports from it.
+    pub fn starting(tablet: Tablet) -> Self {
+        Self {
+            tablet,
+            boot_id: "boot".to_owned(),
+            promised: Epoch::ZERO,
+            generation: Generation::ZERO,
+            mysqld: MysqldState::Starting,
+            incarnation: Incarnation::ZERO,
+            server_uuid: None,
+            gtid: None,
+            replication: None,
+            super_read_only: None,
+            semi_sync_source: None,
+            semi_sync_replica: None,
+            revoked: None,
+            fenced: None,
+            demoted: None,
+            serving: None,
+            amnesiac: false,
+            awaits_copy: false,
+            schema_results: Vec::new(),
+            blocked: None,
+            disk_free_bytes: None,
+            silent: None,
+            confirmed: None,
+            locked_out: None,
+            prepared: None,
+            write_probe: None,
+            disk_probe: None,
+            lost: Vec::new(),
+            lost_left_out: 0,
+            stop_asked: false,
+            mysql_version: None,
+            committing: None,
+            knows_users: false,
+            has_keyspace_accounts: false,
+            atomic_commits: Default::default(),
+            not_copied: Vec::new(),
+            lacks_rows: false,
+            starved: false,
+            lock_queue: None,
+            differing_tables: Vec::new(),
+            followed: None,
+            tasks: None,
+            workflows: None,
+        }
+    }
+
     /// Whether what was written last to mysqld's disk did not arrive there.
     pub fn has_bad_disk(&self) -> bool {
         self.disk_probe

@@ -1,5 +1,6 @@
 //! An agent's backup, archive and restore tasks, and its reports on them. A replica set without backups has no tasks.
 
+pub use crate::wire::{SchemaPair, TaskProblem};
 use crate::{
     backups::{CopyFacts, Origin, RestoreFacts, RestorePoint, Store},
     epoch::Epoch,
@@ -55,13 +56,6 @@ pub struct JobId {
     pub attempt: u32,
 }
 
-/// A schema of the backup, and the one that gets its tables.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SchemaPair {
-    pub from: String,
-    pub to: String,
-}
-
 /// A task that ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
@@ -80,14 +74,6 @@ pub struct Job {
 pub struct BackupSource {
     pub set: ReplicaSetName,
     pub store: Store,
-}
-
-/// Why a task does not succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskProblem {
-    /// A stable word, as in `store.away`.
-    pub code: String,
-    pub message: String,
 }
 
 /// How far a job is. It has ended once it has `copy`, `restored` or `problem`.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
+pub use crate::wire::Raising;
 use crate::{
     epoch::{Epoch, Incarnation},
     gtid::GtidSet,
@@ -203,14 +204,6 @@ pub struct Leaving {
     pub acker: TabletAlias,
     /// It has proven that it acknowledges nothing any more. What is acknowledged from here on, others have.
     pub silent: bool,
-}
-
-/// More acknowledgements that are asked for. Until a row has them they count for nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Raising {
-    pub acks: u32,
-    /// The primary is to wait for as many, and to write that row.
-    pub ordered: bool,
 }
 
 /// The tablets that replicate from one primary.

@@ -96,7 +96,8 @@ impl Probes {
         let mut fresh = outgoing.clone();
         fresh.report.disk_free_bytes = self.disk.borrow().free_bytes();
         fresh.report.disk_probe = self.disk.borrow().probe();
-        fresh.report.lost = self.lost.latest();
+        let lost = self.lost.latest();
+        (fresh.report.lost, fresh.report.lost_left_out) = (lost.kept, lost.left_out);
         if fresh.report.write_probe.is_some() {
             fresh.report.write_probe = Some(self.write_probe(false));
         }

@@ -99,55 +99,23 @@ fn set_name(number: u32) -> ReplicaSetName {
 
 /// Tablets 0 to 2 belong to rs-0, 3 to 5 to rs-1, and so on.
 fn fresh_report(index: u32) -> Report {
+    let tablet = Tablet {
+        alias: alias(index),
+        kind: TabletKind::Replica,
+        replica_set: set_name(index / 3),
+        mysql: endpoint(index),
+        router: None,
+    };
     Report {
-        tablet: Tablet {
-            alias: alias(index),
-            kind: TabletKind::Replica,
-            replica_set: set_name(index / 3),
-            mysql: endpoint(index),
-            router: None,
-        },
-        boot_id: "boot".to_owned(),
-        promised: Epoch(0),
-        generation: Generation(0),
         mysqld: MysqldState::Running,
         incarnation: Incarnation(1),
         server_uuid: Some(format!("{:08x}-0000-0000-0000-000000000000", 10 + index)),
         gtid: Some(GtidPosition::default()),
-        replication: None,
         super_read_only: Some(true),
         semi_sync_source: Some(false),
         semi_sync_replica: Some(false),
-        revoked: None,
-        fenced: None,
-        demoted: None,
-        serving: None,
-        amnesiac: false,
-        awaits_copy: false,
-        schema_results: Vec::new(),
-        blocked: None,
-        disk_free_bytes: None,
-        silent: None,
-        confirmed: None,
-        locked_out: None,
         prepared: Some(Generation(u64::MAX)),
-        write_probe: None,
-        disk_probe: None,
-        lost: Default::default(),
-        stop_asked: false,
-        mysql_version: None,
-        committing: None,
-        knows_users: false,
-        has_keyspace_accounts: false,
-        atomic_commits: Default::default(),
-        not_copied: Vec::new(),
-        lacks_rows: false,
-        starved: false,
-        lock_queue: None,
-        differing_tables: Vec::new(),
-        followed: None,
-        tasks: None,
-        workflows: None,
+        ..Report::starting(tablet)
     }
 }
 

@@ -318,7 +318,7 @@ impl Asked {
 #[cfg(test)]
 pub mod tests {
     use vt_proto::{
-        epoch::{Epoch, Generation, Incarnation},
+        epoch::Incarnation,
         report::MysqldState,
         topology::{Endpoint, Tablet, TabletKind},
     };
@@ -327,58 +327,20 @@ pub mod tests {
 
     /// The first report of a tablet whose mysqld listens on that port.
     pub fn report(alias: &str, port: u16) -> Report {
-        Report {
-            tablet: Tablet {
-                alias: alias.parse().unwrap(),
-                kind: TabletKind::Replica,
-                replica_set: "main".parse().unwrap(),
-                mysql: Endpoint {
-                    host: "db1".to_owned(),
-                    port,
-                },
-                router: None,
+        let tablet = Tablet {
+            alias: alias.parse().unwrap(),
+            kind: TabletKind::Replica,
+            replica_set: "main".parse().unwrap(),
+            mysql: Endpoint {
+                host: "db1".to_owned(),
+                port,
             },
-            boot_id: "boot".to_owned(),
-            promised: Epoch::ZERO,
-            generation: Generation::ZERO,
+            router: None,
+        };
+        Report {
             mysqld: MysqldState::Running,
             incarnation: Incarnation(1),
-            server_uuid: None,
-            gtid: None,
-            replication: None,
-            super_read_only: None,
-            semi_sync_source: None,
-            semi_sync_replica: None,
-            revoked: None,
-            fenced: None,
-            demoted: None,
-            serving: None,
-            amnesiac: false,
-            awaits_copy: false,
-            schema_results: Vec::new(),
-            blocked: None,
-            disk_free_bytes: None,
-            silent: None,
-            confirmed: None,
-            locked_out: None,
-            prepared: None,
-            write_probe: None,
-            disk_probe: None,
-            lost: Default::default(),
-            stop_asked: false,
-            mysql_version: None,
-            committing: None,
-            knows_users: false,
-            has_keyspace_accounts: false,
-            atomic_commits: Default::default(),
-            not_copied: Vec::new(),
-            lacks_rows: false,
-            starved: false,
-            lock_queue: None,
-            differing_tables: Vec::new(),
-            followed: None,
-            tasks: None,
-            workflows: None,
+            ..Report::starting(tablet)
         }
     }
 }

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use super::{ConvertError, optional, parse, required};
+use super::{ConvertError, field::Field, parse};
 use crate::{
     follow::{Follow, Followed, Password, Position},
     gtid::GtidSource,
-    ids::KeyspaceName,
     wire,
 };
 
@@ -14,6 +13,21 @@ impl fmt::Debug for wire::Follow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Follow({}, ..)", self.replica_set)
     }
+}
+
+messages! {
+    Follow {
+        id with uuid, replica_set as set, source, user, password, tls, databases, dump, loaded,
+        base,
+    }
+}
+
+nested!(Position, wire::DumpPosition);
+field!(Password, String, |it: Self| it.0, |_, it| Ok(Self(it)));
+
+fn uuid(field: &str, text: String) -> Result<String, ConvertError> {
+    let source = GtidSource::new(&text, "").map_err(|it| ConvertError::new(field, it))?;
+    Ok(source.uuid().to_owned())
 }
 
 impl From<Position> for wire::DumpPosition {
@@ -46,60 +60,19 @@ impl TryFrom<wire::DumpPosition> for Position {
     }
 }
 
-impl From<Follow> for wire::Follow {
-    fn from(follow: Follow) -> Self {
-        let names = |names: &[KeyspaceName]| names.iter().map(ToString::to_string).collect();
-        Self {
-            replica_set: follow.set.to_string(),
-            id: follow.id,
-            source: Some(follow.source.into()),
-            user: follow.user,
-            password: follow.password.0,
-            tls: follow.tls,
-            databases: names(&follow.databases),
-            dump: follow.dump.map(Into::into),
-            loaded: names(&follow.loaded),
-            base: follow.base.to_string(),
-        }
+impl Field<wire::Followed> for Followed {
+    fn into_wire(self) -> wire::Followed {
+        let is_level = matches!(self, Self::Level(_));
+        let (Self::Level(text) | Self::Waits(text)) = self;
+        wire::Followed { is_level, text }
     }
-}
 
-impl TryFrom<wire::Follow> for Follow {
-    type Error = ConvertError;
-
-    fn try_from(follow: wire::Follow) -> Result<Self, ConvertError> {
-        let names = |field, names: &[String]| -> Result<Vec<_>, _> {
-            names.iter().map(|name| parse(field, name)).collect()
+    fn from_wire(_: &str, followed: wire::Followed) -> Result<Self, ConvertError> {
+        let progress = if followed.is_level {
+            Self::Level
+        } else {
+            Self::Waits
         };
-        let id = GtidSource::new(&follow.id, "").map_err(|it| ConvertError::new("id", it))?;
-        Ok(Self {
-            set: parse("replica_set", &follow.replica_set)?,
-            id: id.uuid().to_owned(),
-            source: required("source", follow.source)?,
-            user: follow.user,
-            password: Password(follow.password),
-            tls: follow.tls,
-            databases: names("databases", &follow.databases)?,
-            dump: optional("dump", follow.dump)?,
-            loaded: names("loaded", &follow.loaded)?,
-            base: parse("base", &follow.base)?,
-        })
-    }
-}
-
-impl From<Followed> for wire::Followed {
-    fn from(followed: Followed) -> Self {
-        let is_level = matches!(followed, Followed::Level(_));
-        let (Followed::Level(text) | Followed::Waits(text)) = followed;
-        Self { is_level, text }
-    }
-}
-
-impl From<wire::Followed> for Followed {
-    fn from(followed: wire::Followed) -> Self {
-        match followed.is_level {
-            true => Self::Level(followed.text),
-            false => Self::Waits(followed.text),
-        }
+        Ok(progress(followed.text))
     }
 }

@@ -4,12 +4,17 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::{ConvertError, list, parse, parse_unless_empty, required};
+use super::{
+    ConvertError, MISSING,
+    field::{Field, not_empty},
+    list, parse, required,
+};
 use crate::{
-    epoch::{Epoch, Revision},
+    epoch::Revision,
+    ids::TabletAlias,
     routing::{
-        DeltaError, Handover, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute, RoutingDelta,
-        RoutingSnapshot, RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
+        DeltaError, Handover as ShardHandover, KeyspaceRoute, ReplicaRoute, ReplicaSetRoute,
+        RoutingDelta, RoutingSnapshot, RoutingUpdate, RoutingVersion, ServingState, ShardRoute,
     },
     topology::Endpoint,
     user::User,
@@ -56,22 +61,85 @@ pub fn read_update(
     }
 }
 
-impl From<&RoutingSnapshot> for wire::RoutingSnapshot {
-    fn from(snapshot: &RoutingSnapshot) -> Self {
-        Self {
-            cluster_id: snapshot.cluster_id.clone(),
-            revision: snapshot.version.revision.0,
-            health: snapshot.version.health,
-            keyspaces: messages(&snapshot.keyspaces),
-            replica_sets: messages(&snapshot.replica_sets),
-            users: messages(&snapshot.users),
-            revoked: snapshot.revoked.to_vec(),
-        }
+messages! {
+    RoutingDelta {
+        from, to, cluster_id, keyspaces, removed_keyspaces, replica_sets, removed_replica_sets,
+        users, removed_users, revoked,
+    }
+    KeyspaceRoute {
+        name, shards, vschema, routing_rules, workflows, last_switch, handovers, online_ddl,
+        transaction_mode,
+    }
+    ShardRoute { schema with not_empty, range, replica_set }
+    ShardHandover {
+        number, from, to, schemas, closed_at, opened_at, are_first, are_last, is_clone, time_ms,
+    }
+    ReplicaSetRoute {
+        name, epoch, state, primary, replicas, candidate, knows_users, has_keyspace_accounts,
+        atomic_commits, lineage,
+    }
+    ReplicaRoute { alias, kind, mysql, healthy, lag_ms }
+}
+
+enumeration!(ServingState { Serving, Moving, Slowed } else MISSING);
+unchanged!(wire::WorkflowRoute, wire::WorkflowSwitch);
+field!(
+    Arc<[String]>,
+    wire::RevokedIds,
+    |it: Self| wire::RevokedIds { ids: it.to_vec() },
+    |_, it: wire::RevokedIds| Ok(it.ids.into())
+);
+
+impl Field<Option<wire::RoutingVersion>> for RoutingVersion {
+    fn into_wire(self) -> Option<wire::RoutingVersion> {
+        Some(self.into())
+    }
+
+    fn from_wire(name: &str, version: Option<wire::RoutingVersion>) -> Result<Self, ConvertError> {
+        version
+            .map(Self::from)
+            .ok_or_else(|| ConvertError::missing(name))
     }
 }
 
-fn messages<'a, T, W: From<&'a T>>(routes: &'a [Arc<T>]) -> Vec<W> {
-    routes.iter().map(|route| W::from(route)).collect()
+impl Field<wire::PrimaryRoute> for (TabletAlias, Endpoint) {
+    fn into_wire(self) -> wire::PrimaryRoute {
+        wire::PrimaryRoute {
+            alias: self.0.to_string(),
+            mysql: Some(self.1.into()),
+        }
+    }
+
+    fn from_wire(_: &str, primary: wire::PrimaryRoute) -> Result<Self, ConvertError> {
+        let mysql = required("primary.mysql", primary.mysql)?;
+        Ok((parse("primary.alias", &primary.alias)?, mysql))
+    }
+}
+
+field!(
+    Vec<Arc<KeyspaceRoute>>,
+    Vec<wire::KeyspaceRoute>,
+    into_messages,
+    |name, all| routes(name, all, |it: &KeyspaceRoute| &it.name)
+);
+field!(
+    Vec<Arc<ReplicaSetRoute>>,
+    Vec<wire::ReplicaSetRoute>,
+    into_messages,
+    |name, all| routes(name, all, |it: &ReplicaSetRoute| &it.name)
+);
+field!(
+    Vec<Arc<User>>,
+    Vec<wire::User>,
+    into_messages,
+    |name, all| { routes(name, all, |it: &User| &it.name) }
+);
+
+fn into_messages<T: Clone, W: From<T>>(routes: Vec<Arc<T>>) -> Vec<W> {
+    routes
+        .into_iter()
+        .map(|route| Arc::unwrap_or_clone(route).into())
+        .collect()
 }
 
 /// Routes are looked up by halving, so they must come in order.
@@ -94,13 +162,6 @@ where
     Ok(routes.into_iter().map(Arc::new).collect())
 }
 
-fn names<N>(field: &str, names: &[String]) -> Result<Vec<N>, ConvertError>
-where
-    N: std::str::FromStr<Err = crate::ids::NameError>,
-{
-    names.iter().map(|name| parse(field, name)).collect()
-}
-
 impl From<RoutingVersion> for wire::RoutingVersion {
     fn from(version: RoutingVersion) -> Self {
         Self {
@@ -121,55 +182,21 @@ impl From<wire::RoutingVersion> for RoutingVersion {
 
 impl From<&RoutingDelta> for wire::RoutingDelta {
     fn from(delta: &RoutingDelta) -> Self {
-        Self {
-            cluster_id: delta.cluster_id.clone(),
-            from: Some(delta.from.into()),
-            to: Some(delta.to.into()),
-            keyspaces: messages(&delta.keyspaces),
-            removed_keyspaces: texts(&delta.removed_keyspaces),
-            replica_sets: messages(&delta.replica_sets),
-            removed_replica_sets: texts(&delta.removed_replica_sets),
-            users: messages(&delta.users),
-            removed_users: texts(&delta.removed_users),
-            revoked: delta
-                .revoked
-                .as_ref()
-                .map(|ids| wire::RevokedIds { ids: ids.to_vec() }),
-        }
+        delta.clone().into()
     }
 }
 
-fn texts<N: ToString>(names: &[N]) -> Vec<String> {
-    names.iter().map(ToString::to_string).collect()
-}
-
-impl TryFrom<wire::RoutingDelta> for RoutingDelta {
-    type Error = ConvertError;
-
-    fn try_from(delta: wire::RoutingDelta) -> Result<Self, ConvertError> {
-        let (from, to) = match (delta.from, delta.to) {
-            (Some(from), Some(to)) => (from.into(), to.into()),
-            (None, _) => return Err(ConvertError::missing("from")),
-            (_, None) => return Err(ConvertError::missing("to")),
-        };
-        Ok(Self {
-            cluster_id: delta.cluster_id,
-            from,
-            to,
-            keyspaces: routes("keyspaces", delta.keyspaces, |route: &KeyspaceRoute| {
-                &route.name
-            })?,
-            removed_keyspaces: names("removed_keyspaces", &delta.removed_keyspaces)?,
-            replica_sets: routes(
-                "replica_sets",
-                delta.replica_sets,
-                |route: &ReplicaSetRoute| &route.name,
-            )?,
-            removed_replica_sets: names("removed_replica_sets", &delta.removed_replica_sets)?,
-            users: routes("users", delta.users, |user: &User| &user.name)?,
-            removed_users: names("removed_users", &delta.removed_users)?,
-            revoked: delta.revoked.map(|it| it.ids.into()),
-        })
+impl From<&RoutingSnapshot> for wire::RoutingSnapshot {
+    fn from(snapshot: &RoutingSnapshot) -> Self {
+        Self {
+            cluster_id: snapshot.cluster_id.clone(),
+            revision: snapshot.version.revision.0,
+            health: snapshot.version.health,
+            keyspaces: into_messages(snapshot.keyspaces.clone()),
+            replica_sets: into_messages(snapshot.replica_sets.clone()),
+            users: into_messages(snapshot.users.clone()),
+            revoked: snapshot.revoked.to_vec(),
+        }
     }
 }
 
@@ -183,212 +210,10 @@ impl TryFrom<wire::RoutingSnapshot> for RoutingSnapshot {
                 revision: Revision(snapshot.revision),
                 health: snapshot.health,
             },
-            keyspaces: routes("keyspaces", snapshot.keyspaces, |route: &KeyspaceRoute| {
-                &route.name
-            })?,
-            replica_sets: routes(
-                "replica_sets",
-                snapshot.replica_sets,
-                |route: &ReplicaSetRoute| &route.name,
-            )?,
-            users: routes("users", snapshot.users, |user: &User| &user.name)?,
+            keyspaces: Field::from_wire("keyspaces", snapshot.keyspaces)?,
+            replica_sets: Field::from_wire("replica_sets", snapshot.replica_sets)?,
+            users: Field::from_wire("users", snapshot.users)?,
             revoked: snapshot.revoked.into(),
-        })
-    }
-}
-
-impl From<&KeyspaceRoute> for wire::KeyspaceRoute {
-    fn from(keyspace: &KeyspaceRoute) -> Self {
-        Self {
-            name: keyspace.name.to_string(),
-            shards: keyspace.shards.iter().map(Into::into).collect(),
-            vschema: keyspace.vschema.clone().unwrap_or_default(),
-            routing_rules: keyspace.routing_rules.clone().unwrap_or_default(),
-            workflows: keyspace.workflows.clone(),
-            last_switch: keyspace.last_switch.clone(),
-            handovers: keyspace.handovers.iter().cloned().map(Into::into).collect(),
-            online_ddl: keyspace.online_ddl,
-            transaction_mode: crate::atomic_commit::TransactionMode::setting(
-                keyspace.transaction_mode,
-            ),
-        }
-    }
-}
-
-impl TryFrom<wire::KeyspaceRoute> for KeyspaceRoute {
-    type Error = ConvertError;
-
-    fn try_from(keyspace: wire::KeyspaceRoute) -> Result<Self, ConvertError> {
-        Ok(Self {
-            name: parse("name", &keyspace.name)?,
-            shards: list("shards", keyspace.shards)?,
-            vschema: Some(keyspace.vschema).filter(|it| !it.is_empty()),
-            routing_rules: Some(keyspace.routing_rules).filter(|it| !it.is_empty()),
-            workflows: keyspace.workflows,
-            last_switch: keyspace.last_switch,
-            handovers: list("handovers", keyspace.handovers)?,
-            online_ddl: keyspace.online_ddl,
-            transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
-        })
-    }
-}
-
-impl From<&ShardRoute> for wire::ShardRoute {
-    fn from(shard: &ShardRoute) -> Self {
-        Self {
-            range: shard.range.to_string(),
-            schema: shard.schema.clone(),
-            replica_set: shard.replica_set.to_string(),
-        }
-    }
-}
-
-impl TryFrom<wire::ShardRoute> for ShardRoute {
-    type Error = ConvertError;
-
-    fn try_from(shard: wire::ShardRoute) -> Result<Self, ConvertError> {
-        if shard.schema.is_empty() {
-            return Err(ConvertError::missing("schema"));
-        }
-        Ok(Self {
-            range: parse("range", &shard.range)?,
-            schema: shard.schema,
-            replica_set: parse("replica_set", &shard.replica_set)?,
-        })
-    }
-}
-
-impl From<&ReplicaSetRoute> for wire::ReplicaSetRoute {
-    fn from(set: &ReplicaSetRoute) -> Self {
-        Self {
-            name: set.name.to_string(),
-            epoch: set.epoch.0,
-            state: wire::ServingState::from(set.state).into(),
-            primary: set
-                .primary
-                .as_ref()
-                .map(|(alias, mysql)| wire::PrimaryRoute {
-                    alias: alias.to_string(),
-                    mysql: Some(mysql.clone().into()),
-                }),
-            replicas: set.replicas.iter().map(Into::into).collect(),
-            candidate: set
-                .candidate
-                .as_ref()
-                .map_or_else(String::new, ToString::to_string),
-            knows_users: set.knows_users,
-            has_keyspace_accounts: set.has_keyspace_accounts,
-            atomic_commits: set.atomic_commits.into(),
-            lineage: set.lineage,
-        }
-    }
-}
-
-impl TryFrom<wire::ReplicaSetRoute> for ReplicaSetRoute {
-    type Error = ConvertError;
-
-    fn try_from(set: wire::ReplicaSetRoute) -> Result<Self, ConvertError> {
-        let state = set.state();
-        let primary = set.primary.map(|primary| {
-            let mysql: Endpoint = required("primary.mysql", primary.mysql)?;
-            Ok((parse("primary.alias", &primary.alias)?, mysql))
-        });
-        Ok(Self {
-            name: parse("name", &set.name)?,
-            epoch: Epoch(set.epoch),
-            state: state.try_into()?,
-            primary: primary.transpose()?,
-            replicas: list("replicas", set.replicas)?,
-            candidate: parse_unless_empty("candidate", &set.candidate)?,
-            knows_users: set.knows_users,
-            has_keyspace_accounts: set.has_keyspace_accounts,
-            atomic_commits: set.atomic_commits.try_into().unwrap_or_default(),
-            lineage: set.lineage,
-        })
-    }
-}
-
-impl From<ServingState> for wire::ServingState {
-    fn from(state: ServingState) -> Self {
-        match state {
-            ServingState::Serving => Self::Serving,
-            ServingState::Moving => Self::Moving,
-            ServingState::Slowed => Self::Slowed,
-        }
-    }
-}
-
-impl TryFrom<wire::ServingState> for ServingState {
-    type Error = ConvertError;
-
-    fn try_from(state: wire::ServingState) -> Result<Self, ConvertError> {
-        match state {
-            wire::ServingState::Serving => Ok(Self::Serving),
-            wire::ServingState::Moving => Ok(Self::Moving),
-            wire::ServingState::Slowed => Ok(Self::Slowed),
-            wire::ServingState::Unspecified => Err(ConvertError::missing("state")),
-        }
-    }
-}
-
-impl From<&ReplicaRoute> for wire::ReplicaRoute {
-    fn from(replica: &ReplicaRoute) -> Self {
-        Self {
-            alias: replica.alias.to_string(),
-            kind: wire::TabletKind::from(replica.kind).into(),
-            mysql: Some(replica.mysql.clone().into()),
-            healthy: replica.healthy,
-            lag_ms: replica.lag_ms,
-        }
-    }
-}
-
-impl TryFrom<wire::ReplicaRoute> for ReplicaRoute {
-    type Error = ConvertError;
-
-    fn try_from(replica: wire::ReplicaRoute) -> Result<Self, ConvertError> {
-        Ok(Self {
-            alias: parse("alias", &replica.alias)?,
-            kind: replica.kind().try_into()?,
-            mysql: required("mysql", replica.mysql)?,
-            healthy: replica.healthy,
-            lag_ms: replica.lag_ms,
-        })
-    }
-}
-
-impl From<Handover> for wire::ShardHandover {
-    fn from(it: Handover) -> Self {
-        Self {
-            number: it.number,
-            from: it.from.to_string(),
-            to: it.to.to_string(),
-            schemas: it.schemas,
-            closed_at: it.closed_at.to_string(),
-            opened_at: it.opened_at.to_string(),
-            are_first: it.are_first,
-            are_last: it.are_last,
-            is_clone: it.is_clone,
-            time_ms: it.time_ms,
-        }
-    }
-}
-
-impl TryFrom<wire::ShardHandover> for Handover {
-    type Error = ConvertError;
-
-    fn try_from(it: wire::ShardHandover) -> Result<Self, ConvertError> {
-        Ok(Self {
-            number: it.number,
-            from: parse("from", &it.from)?,
-            to: parse("to", &it.to)?,
-            schemas: it.schemas,
-            closed_at: parse("closed_at", &it.closed_at)?,
-            opened_at: parse("opened_at", &it.opened_at)?,
-            are_first: it.are_first,
-            are_last: it.are_last,
-            is_clone: it.is_clone,
-            time_ms: it.time_ms,
         })
     }
 }
@@ -396,7 +221,7 @@ impl TryFrom<wire::ShardHandover> for Handover {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{topology::TabletKind, user::PasswordHashes};
+    use crate::{epoch::Epoch, topology::TabletKind, user::PasswordHashes};
 
     fn snapshot() -> RoutingSnapshot {
         let mysql = |port| Endpoint {

@@ -1,153 +1,61 @@
 //! Converts topology records and audit events to and from protobuf.
 
-use super::{ConvertError, list, optional, parse, parse_unless_empty, required};
+use super::{
+    ConvertError,
+    field::{Field, not_empty},
+    list, parse,
+};
 use crate::{
-    epoch::{Epoch, Incarnation},
+    revocation::Revocation,
     topology::{
         AuditEvent, Cell, Coordinator, Drain, Durability, Endpoint, FinishedEpoch,
-        HISTORY_EPOCHS_MAX, Keyspace, Leaving, Phase, Raising, ReplicaSet, SchemaChange,
+        HISTORY_EPOCHS_MAX, Hold, Keyspace, Leaving, Phase, Raising, ReplicaSet, SchemaChange,
         SchemaChangeStatus, Shard, Standing, Tablet, TabletKind, VschemaTable,
     },
     wire,
 };
 
-impl From<Endpoint> for wire::Endpoint {
-    fn from(endpoint: Endpoint) -> Self {
-        Self {
-            host: endpoint.host,
-            port: u32::from(endpoint.port),
-        }
+messages! {
+    Endpoint { host with not_empty, port }
+    Cell { name }
+    Keyspace { name, online_ddl, transaction_mode }
+    Shard { keyspace, range, replica_set }
+    Tablet { alias, kind, replica_set, mysql, router }
+    FinishedEpoch { epoch, primary, kept }
+    Leaving { acker, silent }
+    ReplicaSet {
+        history with bounded, name, epoch, phase, primary, durability, ackers, start_gtid,
+        restart_after, leaving, raising, locked_out, given_up, writer,
     }
+    VschemaTable { table with not_empty, keyspace, spec_json }
+    Drain { tablet as alias }
+    Coordinator { id, address, directory_id, standing, formats }
+    Hold { replica_set as set, until_unix_ms, reason }
+    Revocation { id, link_ends_unix_ms, holder, reason, revoked_unix_ms }
 }
 
-impl TryFrom<wire::Endpoint> for Endpoint {
-    type Error = ConvertError;
+enumeration!(TabletKind { Replica, Rdonly } else "it is missing or not known");
+enumeration!(Standing { Voter, Leaving } else "it is missing or not known");
+unchanged!(Raising);
+nested!(Durability, wire::Durability);
+nested!(Phase, wire::Phase);
+// Only ports have this type.
+field!(u16, u32, u32::from, valid_port);
 
-    fn try_from(endpoint: wire::Endpoint) -> Result<Self, ConvertError> {
-        if endpoint.host.is_empty() {
-            return Err(ConvertError::missing("host"));
-        }
-        let port = u16::try_from(endpoint.port).ok().filter(|port| *port > 0);
-        let port =
-            port.ok_or_else(|| ConvertError::new("port", "it must be between 1 and 65535"))?;
-        Ok(Self {
-            host: endpoint.host,
-            port,
-        })
-    }
+fn valid_port(field: &str, port: u32) -> Result<u16, ConvertError> {
+    let port = u16::try_from(port).ok().filter(|port| *port > 0);
+    port.ok_or_else(|| ConvertError::new(field, "it must be between 1 and 65535"))
 }
 
-impl From<Cell> for wire::Cell {
-    fn from(cell: Cell) -> Self {
-        Self {
-            name: cell.name.to_string(),
-        }
+fn bounded(
+    field: &str,
+    history: Vec<wire::FinishedEpoch>,
+) -> Result<Vec<FinishedEpoch>, ConvertError> {
+    if history.len() > HISTORY_EPOCHS_MAX {
+        let reason = format!("it has more than {HISTORY_EPOCHS_MAX} entries");
+        return Err(ConvertError::new(field, reason));
     }
-}
-
-impl TryFrom<wire::Cell> for Cell {
-    type Error = ConvertError;
-
-    fn try_from(cell: wire::Cell) -> Result<Self, ConvertError> {
-        let name = parse("name", &cell.name)?;
-        Ok(Self { name })
-    }
-}
-
-impl From<Keyspace> for wire::Keyspace {
-    fn from(keyspace: Keyspace) -> Self {
-        Self {
-            name: keyspace.name.to_string(),
-            online_ddl: keyspace.online_ddl,
-            transaction_mode: crate::atomic_commit::TransactionMode::setting(
-                keyspace.transaction_mode,
-            ),
-        }
-    }
-}
-
-impl TryFrom<wire::Keyspace> for Keyspace {
-    type Error = ConvertError;
-
-    fn try_from(keyspace: wire::Keyspace) -> Result<Self, ConvertError> {
-        let name = parse("name", &keyspace.name)?;
-        Ok(Self {
-            name,
-            online_ddl: keyspace.online_ddl,
-            transaction_mode: parse_unless_empty("transaction_mode", &keyspace.transaction_mode)?,
-        })
-    }
-}
-
-impl From<Shard> for wire::Shard {
-    fn from(shard: Shard) -> Self {
-        Self {
-            keyspace: shard.keyspace.to_string(),
-            range: shard.range.to_string(),
-            replica_set: shard.replica_set.to_string(),
-        }
-    }
-}
-
-impl TryFrom<wire::Shard> for Shard {
-    type Error = ConvertError;
-
-    fn try_from(shard: wire::Shard) -> Result<Self, ConvertError> {
-        Ok(Self {
-            keyspace: parse("keyspace", &shard.keyspace)?,
-            range: parse("range", &shard.range)?,
-            replica_set: parse("replica_set", &shard.replica_set)?,
-        })
-    }
-}
-
-impl From<TabletKind> for wire::TabletKind {
-    fn from(kind: TabletKind) -> Self {
-        match kind {
-            TabletKind::Replica => wire::TabletKind::Replica,
-            TabletKind::Rdonly => wire::TabletKind::Rdonly,
-        }
-    }
-}
-
-impl TryFrom<wire::TabletKind> for TabletKind {
-    type Error = ConvertError;
-
-    fn try_from(kind: wire::TabletKind) -> Result<Self, ConvertError> {
-        match kind {
-            wire::TabletKind::Replica => Ok(TabletKind::Replica),
-            wire::TabletKind::Rdonly => Ok(TabletKind::Rdonly),
-            wire::TabletKind::Unspecified => {
-                Err(ConvertError::new("kind", "it is missing or not known"))
-            }
-        }
-    }
-}
-
-impl From<Tablet> for wire::Tablet {
-    fn from(tablet: Tablet) -> Self {
-        Self {
-            alias: tablet.alias.to_string(),
-            kind: wire::TabletKind::from(tablet.kind).into(),
-            replica_set: tablet.replica_set.to_string(),
-            mysql: Some(tablet.mysql.into()),
-            router: tablet.router.map(Into::into),
-        }
-    }
-}
-
-impl TryFrom<wire::Tablet> for Tablet {
-    type Error = ConvertError;
-
-    fn try_from(tablet: wire::Tablet) -> Result<Self, ConvertError> {
-        Ok(Self {
-            alias: parse("alias", &tablet.alias)?,
-            kind: tablet.kind().try_into()?,
-            replica_set: parse("replica_set", &tablet.replica_set)?,
-            mysql: required("mysql", tablet.mysql)?,
-            router: super::optional("router", tablet.router)?,
-        })
-    }
+    list(field, history)
 }
 
 impl From<Durability> for wire::Durability {
@@ -219,130 +127,6 @@ impl TryFrom<wire::Phase> for Phase {
     }
 }
 
-impl From<FinishedEpoch> for wire::FinishedEpoch {
-    fn from(finished: FinishedEpoch) -> Self {
-        Self {
-            epoch: finished.epoch.0,
-            primary: finished.primary.to_string(),
-            kept: finished.kept.to_string(),
-        }
-    }
-}
-
-impl TryFrom<wire::FinishedEpoch> for FinishedEpoch {
-    type Error = ConvertError;
-
-    fn try_from(finished: wire::FinishedEpoch) -> Result<Self, ConvertError> {
-        Ok(Self {
-            epoch: Epoch(finished.epoch),
-            primary: parse("primary", &finished.primary)?,
-            kept: parse("kept", &finished.kept)?,
-        })
-    }
-}
-
-impl From<Leaving> for wire::Leaving {
-    fn from(Leaving { acker, silent }: Leaving) -> Self {
-        Self {
-            acker: acker.to_string(),
-            silent,
-        }
-    }
-}
-
-impl TryFrom<wire::Leaving> for Leaving {
-    type Error = ConvertError;
-
-    fn try_from(leaving: wire::Leaving) -> Result<Self, ConvertError> {
-        Ok(Self {
-            acker: parse("acker", &leaving.acker)?,
-            silent: leaving.silent,
-        })
-    }
-}
-
-impl From<ReplicaSet> for wire::ReplicaSet {
-    fn from(set: ReplicaSet) -> Self {
-        Self {
-            name: set.name.to_string(),
-            epoch: set.epoch.0,
-            phase: Some(set.phase.into()),
-            primary: set.primary.map_or_else(String::new, |p| p.to_string()),
-            durability: Some(set.durability.into()),
-            ackers: set.ackers.iter().map(ToString::to_string).collect(),
-            start_gtid: set.start_gtid.to_string(),
-            restart_after: set.restart_after.map(|incarnation| incarnation.0),
-            leaving: set.leaving.map(Into::into),
-            raising: set.raising.map(|it| wire::Raising {
-                acks: it.acks,
-                ordered: it.ordered,
-            }),
-            locked_out: set.locked_out.iter().map(ToString::to_string).collect(),
-            given_up: set.given_up,
-            writer: set.writer.unwrap_or_default(),
-            history: set.history.into_iter().map(Into::into).collect(),
-        }
-    }
-}
-
-impl TryFrom<wire::ReplicaSet> for ReplicaSet {
-    type Error = ConvertError;
-
-    fn try_from(set: wire::ReplicaSet) -> Result<Self, ConvertError> {
-        if set.history.len() > HISTORY_EPOCHS_MAX {
-            let reason = format!("it has more than {HISTORY_EPOCHS_MAX} entries");
-            return Err(ConvertError::new("history", reason));
-        }
-        let ackers = set.ackers.iter().map(|acker| parse("ackers", acker));
-        let locked_out = set.locked_out.iter();
-        let locked_out = locked_out.map(|alias| parse("locked_out", alias));
-        Ok(Self {
-            name: parse("name", &set.name)?,
-            epoch: Epoch(set.epoch),
-            phase: required("phase", set.phase)?,
-            primary: parse_unless_empty("primary", &set.primary)?,
-            durability: required("durability", set.durability)?,
-            ackers: ackers.collect::<Result<_, _>>()?,
-            start_gtid: parse("start_gtid", &set.start_gtid)?,
-            restart_after: set.restart_after.map(Incarnation),
-            leaving: optional("leaving", set.leaving)?,
-            raising: set.raising.map(|it| Raising {
-                acks: it.acks,
-                ordered: it.ordered,
-            }),
-            locked_out: locked_out.collect::<Result<_, _>>()?,
-            given_up: set.given_up,
-            writer: Some(set.writer).filter(|writer| !writer.is_empty()),
-            history: list("history", set.history)?,
-        })
-    }
-}
-
-impl From<VschemaTable> for wire::VschemaTable {
-    fn from(table: VschemaTable) -> Self {
-        Self {
-            keyspace: table.keyspace.to_string(),
-            table: table.table,
-            spec_json: table.spec_json,
-        }
-    }
-}
-
-impl TryFrom<wire::VschemaTable> for VschemaTable {
-    type Error = ConvertError;
-
-    fn try_from(table: wire::VschemaTable) -> Result<Self, ConvertError> {
-        if table.table.is_empty() {
-            return Err(ConvertError::missing("table"));
-        }
-        Ok(Self {
-            keyspace: parse("keyspace", &table.keyspace)?,
-            table: table.table,
-            spec_json: table.spec_json,
-        })
-    }
-}
-
 impl From<SchemaChange> for wire::SchemaChange {
     fn from(change: SchemaChange) -> Self {
         let (status, error) = match change.status {
@@ -387,61 +171,6 @@ impl TryFrom<wire::SchemaChange> for SchemaChange {
     }
 }
 
-impl From<Drain> for wire::Drain {
-    fn from(drain: Drain) -> Self {
-        Self {
-            tablet: drain.alias.to_string(),
-        }
-    }
-}
-
-impl TryFrom<wire::Drain> for Drain {
-    type Error = ConvertError;
-
-    fn try_from(drain: wire::Drain) -> Result<Self, ConvertError> {
-        Ok(Self {
-            alias: parse("tablet", &drain.tablet)?,
-        })
-    }
-}
-
-impl From<Coordinator> for wire::Coordinator {
-    fn from(coordinator: Coordinator) -> Self {
-        let standing = match coordinator.standing {
-            Standing::Voter => wire::Standing::Voter,
-            Standing::Leaving => wire::Standing::Leaving,
-        };
-        Self {
-            id: coordinator.id,
-            address: coordinator.address,
-            directory_id: coordinator.directory_id,
-            standing: standing.into(),
-            formats: coordinator.formats,
-        }
-    }
-}
-
-impl TryFrom<wire::Coordinator> for Coordinator {
-    type Error = ConvertError;
-
-    fn try_from(coordinator: wire::Coordinator) -> Result<Self, ConvertError> {
-        let standing = match coordinator.standing() {
-            wire::Standing::Voter => Standing::Voter,
-            wire::Standing::Leaving => Standing::Leaving,
-            wire::Standing::Unspecified => {
-                return Err(ConvertError::new("standing", "it is missing or not known"));
-            }
-        };
-        Ok(Self {
-            id: coordinator.id,
-            address: coordinator.address,
-            directory_id: coordinator.directory_id,
-            standing,
-            formats: coordinator.formats,
-        })
-    }
-}
-
 impl From<AuditEvent> for wire::AuditEvent {
     fn from(event: AuditEvent) -> Self {
         let evidence = event.evidence.into_iter();
@@ -473,6 +202,7 @@ impl From<wire::AuditEvent> for AuditEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::epoch::{Epoch, Incarnation};
 
     fn replica_set() -> ReplicaSet {
         ReplicaSet {

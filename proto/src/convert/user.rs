@@ -62,8 +62,8 @@ pub fn password_hashes(native: &[u8], sha2: &[u8]) -> Result<PasswordHashes, Con
     Ok(PasswordHashes { native, sha2 })
 }
 
-impl From<&User> for wire::User {
-    fn from(user: &User) -> Self {
+impl From<User> for wire::User {
+    fn from(user: User) -> Self {
         let grants = |of_tables: bool| {
             let chosen = user.grants.iter().filter(|it| it.0.is_table() == of_tables);
             Vec::from_iter(chosen.map(|(place, rights)| wire::Grant::from((place, *rights))))
@@ -82,12 +82,6 @@ impl From<&User> for wire::User {
                 .map(ToString::to_string)
                 .unwrap_or_default(),
         }
-    }
-}
-
-impl From<User> for wire::User {
-    fn from(user: User) -> Self {
-        Self::from(&user)
     }
 }
 

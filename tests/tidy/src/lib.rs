@@ -48,6 +48,7 @@ const PURE: &[(&str, &[&str])] = &[
         &[
             "crc32fast",
             "prost",
+            "serde",
             "sha2",
             "thiserror",
             "tonic",

@@ -45,8 +45,8 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &
     server(set, report, about);
     lock_wait(report, about);
     differing_rows(set, report, about);
-    if !report.lost.kept.is_empty() {
-        let count: u64 = report.lost.kept.iter().map(|it| it.transactions).sum();
+    if !report.lost.is_empty() {
+        let count: u64 = report.lost.iter().map(|it| it.transactions).sum();
         let sentence = format!(
             "{alias} discarded {count} transactions that no replica had acknowledged; they are saved in a file on its host"
         );

@@ -33,7 +33,7 @@ impl LostTransactionNotices {
             let mut newest = state.events.iter().rev();
             newest.any(|(_, event)| tells(event, alias, &lost.directory))
         };
-        for lost in &report.lost.kept {
+        for lost in &report.lost {
             let key = (alias.clone(), lost.directory.clone());
             if self.told.contains(&key) {
                 continue;
@@ -44,7 +44,7 @@ impl LostTransactionNotices {
             self.told.insert(key);
         }
         let kept = |directory: &String| {
-            let mut all = report.lost.kept.iter();
+            let mut all = report.lost.iter();
             all.any(|lost| lost.directory == *directory)
         };
         // What was removed on its host need not be remembered.

@@ -162,7 +162,7 @@ fn what_is_kept_of_lost_transactions_is_told_once() {
         let kinds = stage.kinds();
         kinds.iter().filter(|kind| *kind == "lost.kept").count()
     };
-    stage.report(1).lost.kept = vec![lost(1)];
+    stage.report(1).lost = vec![lost(1)];
     stage.pass(1_000, &[]);
     assert_eq!(told(&stage), 1);
     let (_, event) = stage.core.state().events.back().unwrap();
@@ -181,8 +181,8 @@ fn what_is_kept_of_lost_transactions_is_told_once() {
     stage.step(Event::LeadershipGained);
     stage.pass(1_000, &[]);
     assert_eq!(told(&stage), 1, "another leader finds it in the audit");
-    stage.report(1).lost.kept.push(lost(2));
-    stage.report(2).lost.kept = vec![lost(2)];
+    stage.report(1).lost.push(lost(2));
+    stage.report(2).lost = vec![lost(2)];
     stage.pass(1_000, &[]);
     assert_eq!(told(&stage), 3, "each on each host");
 }

@@ -58,7 +58,7 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
         RecordKey::Tablet(alias.clone()),
         alias.to_string(),
     );
-    let lost = report.into_iter().flat_map(|it| &it.lost.kept);
+    let lost = report.into_iter().flat_map(|it| &it.lost);
     Some(Page {
         title: headline(view.found.findings.iter().find(|it| it.subject == key))
             .unwrap_or_else(|| format!("{alias} is healthy")),

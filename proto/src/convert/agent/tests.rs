@@ -3,7 +3,12 @@
 use prost::Message;
 
 use super::*;
-use crate::topology::{Endpoint, FinishedEpoch, Tablet, TabletKind};
+use crate::{
+    desired::{Candidacy, SchemaTask},
+    epoch::Generation,
+    report::LockHolder,
+    topology::{Endpoint, FinishedEpoch, Tablet, TabletKind},
+};
 
 const EXECUTED: &str = "aaaaaaaa-1111-2222-3333-444444444444:1-7";
 const RECEIVED: &str = "aaaaaaaa-1111-2222-3333-444444444444:1-9";
@@ -17,54 +22,15 @@ fn endpoint(port: u16) -> Endpoint {
 
 fn bare_report() -> Report {
     Report {
-        tablet: Tablet {
+        boot_id: String::new(),
+        atomic_commits: wire::AtomicCommits::Ready,
+        ..Report::starting(Tablet {
             alias: "zone1-100".parse().unwrap(),
             kind: TabletKind::Rdonly,
             replica_set: "rs-1".parse().unwrap(),
             mysql: endpoint(3306),
             router: None,
-        },
-        boot_id: String::new(),
-        promised: Epoch::ZERO,
-        generation: Generation::ZERO,
-        mysqld: MysqldState::Starting,
-        incarnation: Incarnation::ZERO,
-        server_uuid: None,
-        gtid: None,
-        replication: None,
-        super_read_only: None,
-        semi_sync_source: None,
-        semi_sync_replica: None,
-        revoked: None,
-        fenced: None,
-        demoted: None,
-        serving: None,
-        amnesiac: false,
-        awaits_copy: false,
-        schema_results: Vec::new(),
-        blocked: None,
-        disk_free_bytes: None,
-        silent: None,
-        confirmed: None,
-        locked_out: None,
-        prepared: None,
-        write_probe: None,
-        disk_probe: None,
-        lost: Default::default(),
-        stop_asked: false,
-        mysql_version: None,
-        committing: None,
-        knows_users: false,
-        has_keyspace_accounts: false,
-        atomic_commits: wire::AtomicCommits::Ready,
-        not_copied: Vec::new(),
-        lacks_rows: false,
-        starved: false,
-        lock_queue: None,
-        differing_tables: Vec::new(),
-        followed: None,
-        tasks: None,
-        workflows: None,
+        })
     }
 }
 
@@ -131,18 +97,16 @@ fn full_report() -> Report {
         prepared: Some(Generation(11)),
         write_probe: Some(failed_write()),
         disk_probe: Some(failed_disk()),
-        lost: Lost {
-            kept: vec![LostTransactions {
-                epoch: Epoch(14),
-                gtids: EXECUTED.parse().unwrap(),
-                transactions: 15,
-                bytes: 16,
-                cut_at: "then".to_owned(),
-                directory: "/lost/14".to_owned(),
-                readable: true,
-            }],
-            left_out: 17,
-        },
+        lost: vec![LostTransactions {
+            epoch: Epoch(14),
+            gtids: EXECUTED.parse().unwrap(),
+            transactions: 15,
+            bytes: 16,
+            cut_at: "then".to_owned(),
+            directory: "/lost/14".to_owned(),
+            readable: true,
+        }],
+        lost_left_out: 17,
         stop_asked: true,
         mysql_version: Some(80_403),
         knows_users: true,
