@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use vt_proto::wire::{self, record_value::Value};
+use vt_proto::wire::{self, FinishedEpoch, Hold, Revocation, Store, record_value::Value};
 
-use crate::views::backup;
+use crate::views::{backup, endpoint, tablet::kind_text, unless_empty};
 
 pub mod check;
 
@@ -47,7 +47,7 @@ pub struct Topology {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub users: BTreeMap<String, User>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stores: Vec<backup::Store>,
+    pub stores: Vec<Store>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backup_policies: Vec<backup::Policy>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -63,31 +63,6 @@ pub struct Topology {
     pub follows: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocations: Vec<Revocation>,
-}
-
-/// A revoked certificate or console link.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Revocation {
-    pub id: String,
-    pub holder: String,
-    pub reason: String,
-    pub revoked_unix_ms: u64,
-    /// Only for a console link.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub link_ends_unix_ms: Option<u64>,
-}
-
-impl From<wire::Revocation> for Revocation {
-    fn from(it: wire::Revocation) -> Self {
-        Self {
-            id: it.id,
-            holder: it.holder,
-            reason: it.reason,
-            revoked_unix_ms: it.revoked_unix_ms,
-            link_ends_unix_ms: it.link_ends_unix_ms,
-        }
-    }
 }
 
 /// Without a password: coordinators give none away.
@@ -203,14 +178,6 @@ pub struct ReplicaSet {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct FinishedEpoch {
-    pub epoch: u64,
-    pub primary: String,
-    pub kept: String,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Tablet {
     #[serde(default)]
     pub revision: u64,
@@ -245,15 +212,6 @@ pub struct Coordinator {
     pub standing: String,
     #[serde(default)]
     pub formats: u32,
-}
-
-/// No failover of a replica set until then.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Hold {
-    pub replica_set: String,
-    pub until_unix_ms: u64,
-    pub reason: String,
 }
 
 impl Topology {
@@ -336,19 +294,15 @@ impl Topology {
                     .insert(id, Coordinator::of(revision, coordinator));
             }
             Value::Drain(drain) => drop(self.drains.insert(drain.tablet, Drain { revision })),
-            Value::Hold(it) => self.holds.push(Hold {
-                replica_set: it.replica_set,
-                until_unix_ms: it.until_unix_ms,
-                reason: it.reason,
-            }),
+            Value::Hold(it) => self.holds.push(it),
             Value::Follow(it) => {
                 let wire::Endpoint { host, port } = it.source.unwrap_or_default();
                 self.follows
                     .insert(it.replica_set, format!("{host}:{port}"));
             }
             Value::Workflow(it) => self.workflows.push(it.into()),
-            Value::Revocation(it) => self.revocations.push(it.into()),
-            Value::Store(it) => self.stores.push(it.into()),
+            Value::Revocation(it) => self.revocations.push(it),
+            Value::Store(it) => self.stores.push(it),
             Value::BackupPolicy(it) => self.backup_policies.push(it.into()),
             Value::Backup(it) => self.backups.push(it.into()),
             Value::Restore(it) => self.restores.push(it.into()),
@@ -364,14 +318,6 @@ impl Topology {
             }
         }
     }
-}
-
-fn unless_empty(text: String) -> Option<String> {
-    (!text.is_empty()).then_some(text)
-}
-
-fn endpoint(endpoint: &wire::Endpoint) -> String {
-    format!("{}:{}", endpoint.host, endpoint.port)
 }
 
 impl ReplicaSet {
@@ -398,11 +344,6 @@ impl ReplicaSet {
             Some(wire::durability::Policy::SemiSync(it)) => (it.acks, it.cross_cell),
             None => (0, false),
         };
-        let history = set.history.into_iter().map(|finished| FinishedEpoch {
-            epoch: finished.epoch,
-            primary: finished.primary,
-            kept: finished.kept,
-        });
         Self {
             revision,
             epoch: set.epoch,
@@ -421,24 +362,19 @@ impl ReplicaSet {
             locked_out: set.locked_out,
             given_up: (set.given_up > 0).then_some(set.given_up),
             writer: unless_empty(set.writer),
-            history: history.collect(),
+            history: set.history,
         }
     }
 }
 
 impl Tablet {
     fn of(revision: u64, tablet: wire::Tablet) -> Self {
-        let kind = match tablet.kind() {
-            wire::TabletKind::Replica => "replica",
-            wire::TabletKind::Rdonly => "rdonly",
-            wire::TabletKind::Unspecified => "unknown",
-        };
         Self {
             revision,
-            kind: kind.to_owned(),
+            kind: kind_text(tablet.kind()).to_owned(),
             replica_set: tablet.replica_set,
-            mysql: tablet.mysql.as_ref().map(endpoint).unwrap_or_default(),
-            router: tablet.router.as_ref().map(endpoint),
+            mysql: endpoint(tablet.mysql).unwrap_or_default(),
+            router: endpoint(tablet.router),
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Converts answers of the admin API for printing: stable snake_case keys for scripts, tables for people.
+//!
+//! A message whose JSON needs no conversion has no type here: `proto/build.rs` lists those.
 
 pub mod advice;
 pub mod backup;
@@ -23,11 +25,11 @@ pub mod workflow;
 use vt_proto::wire;
 
 /// `host:port`, if there is one.
-fn endpoint(endpoint: Option<wire::Endpoint>) -> Option<String> {
+pub fn endpoint(endpoint: Option<wire::Endpoint>) -> Option<String> {
     endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
 }
 
 /// A text that the wire spells as empty when there is none.
-fn unless_empty(text: String) -> Option<String> {
+pub fn unless_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }

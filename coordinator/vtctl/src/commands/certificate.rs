@@ -6,7 +6,10 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_proto::{
     revocation::RevokedId,
-    wire::{self, ListCertificatesRequest, ReinstateRequest, RevokeRequest},
+    wire::{
+        self, ConnectedCertificate, ListCertificatesRequest, ListCertificatesResponse,
+        ReinstateRequest, Revocation, RevokeRequest,
+    },
 };
 use vt_tls::role::Leaf;
 
@@ -16,7 +19,6 @@ use crate::{
     failure::{Failure, Kind},
     global::Global,
     output::{self, or_dash, table},
-    topology::Revocation,
     when,
 };
 
@@ -66,7 +68,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         Command::List => {
             let mut all = fetch(global).await?;
             all.revoked.retain(|it| it.link_ends_unix_ms.is_none());
-            output::print(global.output, &all, List::text)
+            output::print(global.output, &all, list_text)
         }
         Command::Reinstate { id } => {
             let request = ReinstateRequest {
@@ -132,49 +134,26 @@ pub(super) async fn revoke(request: RevokeRequest, global: &Global) -> anyhow::R
     })
 }
 
-#[derive(Serialize)]
-struct Connected {
-    id: String,
-    holder: String,
-    addresses: Vec<String>,
-}
-
-#[derive(Serialize)]
-pub(super) struct List {
-    connected: Vec<Connected>,
-    pub revoked: Vec<Revocation>,
-}
-
-pub(super) async fn fetch(global: &Global) -> anyhow::Result<List> {
+pub(super) async fn fetch(global: &Global) -> anyhow::Result<ListCertificatesResponse> {
     let mut client = global.client()?;
     let request = ListCertificatesRequest {};
     let call = client.call_certificates(request, |mut api, it| async move {
         api.list_certificates(it).await
     });
-    let answer = call.await?;
-    let connected = answer.connected.into_iter().map(|it| Connected {
-        id: it.id,
-        holder: it.holder,
-        addresses: it.addresses,
-    });
-    Ok(List {
-        connected: connected.collect(),
-        revoked: answer.revoked.into_iter().map(Into::into).collect(),
-    })
+    Ok(call.await?)
 }
 
-impl List {
-    fn text(&self) -> String {
-        let row = |it: &Connected| [it.id.clone(), it.holder.clone(), it.addresses.join(" ")];
-        let connected = table(
-            ["ID", "HOLDER", "CONNECTED FROM"],
-            self.connected.iter().map(row),
-        );
-        format!(
-            "{connected}\n\n{}",
-            revoked_text(&self.revoked, "certificate")
-        )
-    }
+fn list_text(all: &ListCertificatesResponse) -> String {
+    let row =
+        |it: &ConnectedCertificate| [it.id.clone(), it.holder.clone(), it.addresses.join(" ")];
+    let connected = table(
+        ["ID", "HOLDER", "CONNECTED FROM"],
+        all.connected.iter().map(row),
+    );
+    format!(
+        "{connected}\n\n{}",
+        revoked_text(&all.revoked, "certificate")
+    )
 }
 
 pub(super) fn revoked_text(all: &[Revocation], what: &str) -> String {

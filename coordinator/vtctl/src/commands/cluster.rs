@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use vt_proto::wire::GetClusterRequest;
 
-use crate::{global::Global, output, views::cluster::Cluster};
+use crate::{global::Global, output, views};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -20,5 +20,5 @@ pub async fn run(command: &Command, global: &Global) -> anyhow::Result<()> {
             admin.get_cluster(request).await
         })
         .await?;
-    output::print(global.output, &Cluster::from(view), Cluster::text)
+    output::print(global.output, &view, views::cluster::text)
 }

@@ -1,13 +1,16 @@
 //! `vtctl doctor`: checks the hosts and lists every finding, or explains one kind of finding.
 
-use vt_proto::audit::{FindingId, Severity};
+use vt_proto::{
+    audit::{FindingId, Severity},
+    wire::Finding,
+};
 
 use super::status;
 use crate::{
     failure::{Failure, Kind},
     global::Global,
     output::{self, duration_text},
-    views::status::{Finding, wrapped},
+    views::status::{finding_lines, wrapped},
 };
 
 #[derive(Debug, clap::Args)]
@@ -44,7 +47,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
             it.severity,
             duration_text(it.age_ms),
             it.subject,
-            it.lines().join("\n")
+            finding_lines(it).join("\n")
         )
     };
     output::print(global.output, &status.findings, |all| {

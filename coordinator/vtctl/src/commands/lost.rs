@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use serde::Serialize;
-use vt_proto::wire::{ForgetLostRequest, ReadLostRequest};
+use vt_proto::wire::{ForgetLostRequest, LostTransactions, ReadLostRequest};
 
 use crate::{
     client::{Client, request_id},
@@ -12,7 +12,7 @@ use crate::{
     output,
     tail::{EVENT_BYTES_MAX, Limits, Reader},
     views::{
-        lost::{Lost, LostTransactions, text},
+        lost::{Lost, text},
         tail::{self, Tail},
     },
 };

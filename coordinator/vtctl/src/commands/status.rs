@@ -2,7 +2,10 @@
 
 use std::{io::IsTerminal as _, time::Duration};
 
-use vt_proto::{audit::Severity, wire::GetStatusRequest};
+use vt_proto::{
+    audit::Severity,
+    wire::{Finding, GetStatusRequest},
+};
 
 use super::backup;
 use crate::{
@@ -14,7 +17,7 @@ use crate::{
     views::{
         self,
         replica_set::ReplicaSet,
-        status::{Finding, Status},
+        status::{Status, is_in},
     },
 };
 
@@ -73,7 +76,7 @@ pub async fn add_findings(client: &mut Client, sets: &mut [ReplicaSet]) {
     for set in sets {
         let own = |all: &Vec<Finding>| {
             all.iter()
-                .filter(|it| it.is_in(&set.name))
+                .filter(|it| is_in(it, &set.name))
                 .cloned()
                 .collect()
         };

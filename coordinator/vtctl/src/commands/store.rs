@@ -7,7 +7,6 @@ use std::{
 
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
-use serde::Serialize;
 use vt_proto::wire::{AddStoreRequest, RemoveStoreRequest, TendStoreRequest};
 
 use super::{
@@ -20,7 +19,6 @@ use crate::{
     global::Global,
     output::{self, table},
     progress::Progress,
-    views::backup::Store,
 };
 
 /// A little longer than the leader waits for a store.
@@ -90,20 +88,11 @@ pub struct Add {
     no_encryption: bool,
 }
 
-#[derive(Debug, Serialize)]
-struct Tended {
-    objects: u64,
-    bytes: u64,
-    marked: u64,
-    problems: Vec<String>,
-}
-
 pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     match command {
         Command::Add(arguments) => add(arguments, global).await,
         Command::List => {
             let stores = fetch(&mut global.client()?, None).await?.stores;
-            let stores: Vec<Store> = stores.into_iter().map(Into::into).collect();
             output::print(global.output, &stores, |all| {
                 let rows = all.iter().cloned().map(|it| {
                     [
@@ -192,13 +181,7 @@ async fn tend(request: TendStoreRequest, global: &Global) -> anyhow::Result<()> 
     let tending = client.call_backups(request.clone(), |mut api, it| async move {
         api.tend_store(it).await
     });
-    let it = Progress::during("scanning the store", tending).await?;
-    let tended = Tended {
-        objects: it.objects,
-        bytes: it.bytes,
-        marked: it.marked,
-        problems: it.problems,
-    };
+    let tended = Progress::during("scanning the store", tending).await?;
     output::print(global.output, &tended, |it| {
         let objects = format!("{} objects ({})", it.objects, BinaryBytes(it.bytes));
         let verb = if request.dry_run { "would be" } else { "were" };

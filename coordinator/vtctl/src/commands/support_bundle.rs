@@ -124,7 +124,7 @@ async fn parts(global: &Global) -> anyhow::Result<Vec<(String, Source)>> {
         findings
             .iter()
             .filter(|it| worst([*it]).is_some())
-            .filter_map(|it| it.replica_set.as_ref()),
+            .map(|it| &it.replica_set),
     );
     let mut sets = fetch_sets(&mut client, "").await?;
     sets.sort_by_key(|it| !troubled.contains(&it.name));

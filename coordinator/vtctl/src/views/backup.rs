@@ -1,4 +1,4 @@
-//! Stores, backup policies, backups and restores, as they are printed and as they appear in a topology export.
+//! Backup policies, backups and restores, as they are printed and as they appear in a topology export.
 
 use indicatif::BinaryBytes;
 use serde::{Deserialize, Serialize};
@@ -18,36 +18,6 @@ pub mod status;
 /// `verified` of `BACKUP_STATE_VERIFIED`.
 fn word(name: &str) -> String {
     name.splitn(3, '_').last().unwrap_or(name).to_lowercase()
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Store {
-    pub name: String,
-    pub url: String,
-    pub credentials_file: Option<String>,
-    pub key_file: Option<String>,
-    pub key_id: Option<String>,
-}
-
-impl From<wire::Store> for Store {
-    fn from(
-        wire::Store {
-            name,
-            url,
-            credentials_file,
-            key_file,
-            key_id,
-        }: wire::Store,
-    ) -> Self {
-        Self {
-            name,
-            url,
-            credentials_file,
-            key_file,
-            key_id,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -116,37 +86,6 @@ impl Policy {
     }
 }
 
-/// What a mysqld found in restored data.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Found {
-    pub gtid: String,
-    pub tables: u64,
-    pub rows: u64,
-    pub took_ms: u64,
-    pub compared: bool,
-}
-
-impl From<wire::RestoreFacts> for Found {
-    fn from(
-        wire::RestoreFacts {
-            gtid,
-            tables,
-            rows,
-            took_ms,
-            compared,
-        }: wire::RestoreFacts,
-    ) -> Self {
-        Self {
-            gtid,
-            tables,
-            rows,
-            took_ms,
-            compared,
-        }
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Backup {
@@ -163,7 +102,7 @@ pub struct Backup {
     pub bytes_stored: u64,
     pub took_ms: u64,
     pub verified_at: Option<String>,
-    pub proof: Option<Found>,
+    pub proof: Option<wire::RestoreFacts>,
     pub error: Option<String>,
 }
 
@@ -186,7 +125,7 @@ impl From<wire::Backup> for Backup {
             bytes_stored: copy.bytes_stored,
             took_ms: copy.end_ms.saturating_sub(copy.begin_ms),
             verified_at: it.verified_ms.map(when::text),
-            proof: it.proof.map(Into::into),
+            proof: it.proof,
             error: it.error,
         }
     }
@@ -274,7 +213,7 @@ pub struct Restore {
     pub tables: Vec<String>,
     pub backup: String,
     pub gtid: String,
-    pub restored: Option<Found>,
+    pub restored: Option<wire::RestoreFacts>,
     pub error: Option<String>,
 }
 
@@ -296,7 +235,7 @@ impl From<wire::Restore> for Restore {
             tables: side.tables,
             backup: point.backup,
             gtid: point.gtid,
-            restored: it.facts.map(Into::into),
+            restored: it.facts,
             error: it.error,
         }
     }

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use serde::Serialize;
-use vt_proto::wire;
+use vt_proto::wire::{self, Evidence};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
@@ -15,19 +15,9 @@ pub struct Event {
     pub evidence: Vec<Evidence>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Evidence {
-    pub name: String,
-    pub value: String,
-}
-
 impl From<wire::EventView> for Event {
     fn from(view: wire::EventView) -> Self {
         let event = view.event.unwrap_or_default();
-        let evidence = |it: wire::Evidence| Evidence {
-            name: it.name,
-            value: it.value,
-        };
         let milliseconds = i64::try_from(event.time_unix_ms).unwrap_or(i64::MAX);
         let time = DateTime::<Utc>::from_timestamp_millis(milliseconds);
         Self {
@@ -39,7 +29,7 @@ impl From<wire::EventView> for Event {
             kind: event.kind,
             subject: event.subject,
             message: event.message,
-            evidence: event.evidence.into_iter().map(evidence).collect(),
+            evidence: event.evidence,
         }
     }
 }
@@ -71,7 +61,7 @@ mod tests {
                 kind: "failover.revoke".to_owned(),
                 subject: "replica-set/main".to_owned(),
                 message: "mysqld exited".to_owned(),
-                evidence: vec![wire::Evidence {
+                evidence: vec![Evidence {
                     name: "exit".to_owned(),
                     value: "signal 9".to_owned(),
                 }],

@@ -1,43 +1,12 @@
 //! The output of `vtctl lost list`: unacknowledged transactions of former primaries, as saved on their hosts.
 
 use serde::Serialize;
-use vt_proto::wire;
+use vt_proto::wire::LostTransactions;
 
-use super::{
-    tablet::{Tablet, short_gtid},
-    unless_empty,
-};
-use crate::output::table;
+use super::tablet::{Tablet, short_gtid};
+use crate::output::{or_dash, table};
 
-/// What one host keeps, as it reports it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LostTransactions {
-    pub epoch: u64,
-    pub gtids: String,
-    pub transactions: u64,
-    pub bytes: u64,
-    /// UTC, RFC 3339.
-    pub cut_at: Option<String>,
-    /// On the host of the tablet.
-    pub directory: String,
-    pub readable: bool,
-}
-
-impl From<wire::LostTransactions> for LostTransactions {
-    fn from(lost: wire::LostTransactions) -> Self {
-        Self {
-            epoch: lost.epoch,
-            gtids: lost.gtids,
-            transactions: lost.transactions,
-            bytes: lost.bytes,
-            cut_at: unless_empty(lost.cut_at),
-            directory: lost.directory,
-            readable: lost.readable,
-        }
-    }
-}
-
-/// The same with its place.
+/// Saved transactions, with the tablet whose host has them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Kept {
     pub replica_set: String,
@@ -107,7 +76,7 @@ pub fn text(lost: &Lost) -> String {
             kept.tablet.clone(),
             kept.lost.transactions.to_string(),
             kept.lost.bytes.to_string(),
-            kept.lost.cut_at.clone().unwrap_or_else(|| "-".to_owned()),
+            or_dash(Some(&kept.lost.cut_at)),
             short_gtid(&kept.lost.gtids),
         ]
     };
@@ -147,7 +116,7 @@ mod tests {
     fn what_hosts_keep_is_listed_with_its_place() {
         let mut keeps = replica("zone1-100");
         let report = keeps.report.as_mut().unwrap();
-        report.lost = vec![wire::LostTransactions {
+        report.lost = vec![LostTransactions {
             epoch: 3,
             gtids: "aaaaaaaa-1111-2222-3333-444444444444:8-9".to_owned(),
             transactions: 2,

@@ -1,7 +1,10 @@
 //! The result of comparing a replica's rows with its primary's.
 
 use serde::Serialize;
-use vt_proto::{text::or_dash, wire::TabletCheck};
+use vt_proto::{
+    text::or_dash,
+    wire::{TableDifference, TabletCheck},
+};
 
 use crate::{output, when};
 
@@ -24,14 +27,8 @@ pub struct ReplicaCheck {
     tables: u64,
     tables_done: u64,
     rows: u64,
-    differences: Vec<Difference>,
+    differences: Vec<TableDifference>,
     problems: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct Difference {
-    table: String,
-    rows: Vec<String>,
 }
 
 impl ReplicaCheck {
@@ -54,10 +51,6 @@ impl ReplicaCheck {
             () if !problems.is_empty() => Verdict::Incomplete,
             () => Verdict::Equal,
         };
-        let differences = check.differences.into_iter().map(|it| Difference {
-            table: it.table,
-            rows: it.rows,
-        });
         Some(Self {
             tablet: tablet.tablet,
             result,
@@ -66,7 +59,7 @@ impl ReplicaCheck {
             tables: check.tables,
             tables_done: check.tables_done,
             rows: check.rows,
-            differences: differences.collect(),
+            differences: check.differences,
             problems,
         })
     }

@@ -1,10 +1,10 @@
 //! A replica set as it is printed: its phase, durability policy and tablets.
 
 use serde::Serialize;
-use vt_proto::wire;
+use vt_proto::wire::{self, Finding};
 
 use super::{
-    status::{Finding, below, worst},
+    status::{below, worst},
     tablet::{self, Tablet, short_gtid},
     unless_empty,
 };
@@ -29,7 +29,7 @@ pub struct ReplicaSet {
     pub ackers: Vec<String>,
     pub start_gtid: String,
     pub revision: u64,
-    pub history: Vec<FinishedEpoch>,
+    pub history: Vec<wire::FinishedEpoch>,
     pub tablets: Vec<Tablet>,
     /// None where they were not asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,13 +92,6 @@ impl Follows {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FinishedEpoch {
-    pub epoch: u64,
-    pub primary: String,
-    pub kept: String,
-}
-
 impl From<wire::ReplicaSetView> for ReplicaSet {
     fn from(view: wire::ReplicaSetView) -> Self {
         let follows = Follows::of(&view);
@@ -110,11 +103,6 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
             .as_ref()
             .map(|it| format!("while following {}", it.server));
         let phase_detail = phase_detail.or(absent).or(following);
-        let finished = |it: wire::FinishedEpoch| FinishedEpoch {
-            epoch: it.epoch,
-            primary: it.primary,
-            kept: it.kept,
-        };
         Self {
             follows,
             name: set.name,
@@ -130,7 +118,7 @@ impl From<wire::ReplicaSetView> for ReplicaSet {
             ackers: set.ackers,
             start_gtid: set.start_gtid,
             revision: view.revision,
-            history: set.history.into_iter().map(finished).collect(),
+            history: set.history,
             tablets: view.tablets.into_iter().map(Into::into).collect(),
             findings: None,
         }
@@ -459,7 +447,7 @@ mod tests {
 
     #[test]
     fn the_list_says_at_once_that_something_is_wrong() {
-        let finding = |id: &str, severity: &str| wire::Finding {
+        let finding = |id: &str, severity: &str| Finding {
             id: id.to_owned(),
             severity: severity.to_owned(),
             sentence: format!("words of {id}"),

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vt_proto::{audit::Severity, wire};
+use vt_proto::{
+    audit::Severity,
+    wire::{self, Count, Finding},
+};
 
 use super::replica_set::ReplicaSet;
 
@@ -11,23 +14,6 @@ const COLUMNS: usize = 80;
 /// With the lines around them, the findings of `status` fit a terminal of 24 lines.
 const FINDING_LINES_MAX: usize = 16;
 const BACKUP_LINES_MAX: usize = 2;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    pub id: String,
-    pub severity: String,
-    pub subject: String,
-    pub replica_set: Option<String>,
-    pub sentence: String,
-    pub next_step: String,
-    pub age_ms: u64,
-}
-
-#[derive(Debug, Serialize)]
-pub struct Count {
-    well: u32,
-    all: u32,
-}
 
 #[derive(Debug, Serialize)]
 pub struct Status {
@@ -49,26 +35,13 @@ pub struct Status {
 
 impl From<wire::StatusView> for Status {
     fn from(view: wire::StatusView) -> Self {
-        let count = |count: Option<wire::Count>| {
-            let wire::Count { well, all } = count.unwrap_or_default();
-            Count { well, all }
-        };
-        let finding = |it: wire::Finding| Finding {
-            id: it.id,
-            severity: it.severity,
-            subject: it.subject,
-            replica_set: Some(it.replica_set).filter(|it| !it.is_empty()),
-            sentence: it.sentence,
-            next_step: it.next_step,
-            age_ms: it.age_ms,
-        };
         Self {
             cluster_id: view.cluster_id,
             headline: view.headline,
-            findings: view.findings.into_iter().map(finding).collect(),
-            replica_sets: count(view.replica_sets),
-            tablets: count(view.tablets),
-            coordinators: count(view.coordinators),
+            findings: view.findings,
+            replica_sets: view.replica_sets.unwrap_or_default(),
+            tablets: view.tablets.unwrap_or_default(),
+            coordinators: view.coordinators.unwrap_or_default(),
             leader_id: view.leader_id,
             console_url: view.console_url,
             version: Some(view.version).filter(|it| !it.is_empty()),
@@ -106,30 +79,29 @@ pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<&'a 
 
 /// A table or a list, and below it what is wrong with what it shows.
 pub fn below<'a>(text: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
-    let lines = Vec::from_iter(findings.into_iter().flat_map(Finding::lines));
+    let lines = Vec::from_iter(findings.into_iter().flat_map(finding_lines));
     match lines.is_empty() {
         true => text,
         false => format!("{text}\n\n{}", lines.join("\n")),
     }
 }
 
-impl Finding {
-    pub fn is_in(&self, set: &str) -> bool {
-        self.replica_set.as_deref() == Some(set)
-    }
+/// Findings about the whole cluster are in no replica set.
+pub fn is_in(finding: &Finding, set: &str) -> bool {
+    !finding.replica_set.is_empty() && finding.replica_set == set
+}
 
-    pub fn lines(&self) -> Vec<String> {
-        let lead = match &self.severity {
-            it if *it == Severity::Severe => "  ! ",
-            it if *it == Severity::Warning => "  ~ ",
-            _ => "  - ",
-        };
-        [
-            wrapped(lead, &self.sentence),
-            wrapped("    ", &self.next_step),
-        ]
-        .concat()
-    }
+pub fn finding_lines(finding: &Finding) -> Vec<String> {
+    let lead = match &finding.severity {
+        it if *it == Severity::Severe => "  ! ",
+        it if *it == Severity::Warning => "  ~ ",
+        _ => "  - ",
+    };
+    [
+        wrapped(lead, &finding.sentence),
+        wrapped("    ", &finding.next_step),
+    ]
+    .concat()
 }
 
 impl Status {
@@ -142,7 +114,7 @@ impl Status {
 
     /// The id of the worst finding for which a replica set needs somebody.
     pub fn worst_of(&self, set: &str) -> Option<&str> {
-        worst(self.findings.iter().filter(|it| it.is_in(set)))
+        worst(self.findings.iter().filter(|it| is_in(it, set)))
     }
 
     pub fn title(&self) -> String {
@@ -156,7 +128,7 @@ impl Status {
     pub fn text(&self) -> String {
         let mut lines = wrapped("", &self.title());
         for (shown, finding) in self.findings.iter().enumerate() {
-            let more = finding.lines();
+            let more = finding_lines(finding);
             if shown > 0 && lines.len() + more.len() > FINDING_LINES_MAX {
                 lines.push(format!(
                     "  and {} more: vtctl doctor",
@@ -208,7 +180,7 @@ mod tests {
 
     #[test]
     fn many_findings_fit_a_terminal() {
-        let finding = wire::Finding {
+        let finding = Finding {
             sentence: "long ".repeat(30),
             next_step: format!("{}`vtctl why main`", "word ".repeat(13)),
             ..Default::default()

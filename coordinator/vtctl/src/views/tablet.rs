@@ -3,7 +3,7 @@
 use serde::Serialize;
 use vt_proto::{text::version_text, wire};
 
-use super::{endpoint, lost::LostTransactions, unless_empty};
+use super::{endpoint, unless_empty};
 use crate::output::{duration_text, or_dash};
 
 mod table;
@@ -56,7 +56,7 @@ pub struct Report {
     pub write_probe: Option<WriteProbe>,
     pub disk_probe: Option<DiskProbe>,
     /// What was cut off here; `vtctl lost list` shows it with its place.
-    pub lost: Vec<LostTransactions>,
+    pub lost: Vec<wire::LostTransactions>,
     /// How much more there is.
     pub lost_left_out: u32,
     pub boot_id: String,
@@ -115,11 +115,7 @@ impl From<wire::TabletView> for Tablet {
             report.silence(silent_ms);
         }
         Self {
-            kind: match tablet.kind() {
-                wire::TabletKind::Replica => "replica",
-                wire::TabletKind::Rdonly => "rdonly",
-                wire::TabletKind::Unspecified => "unknown",
-            },
+            kind: kind_text(tablet.kind()),
             alias: tablet.alias,
             replica_set: tablet.replica_set,
             role: view.role,
@@ -133,6 +129,14 @@ impl From<wire::TabletView> for Tablet {
             report,
             desired: view.desired.map(Into::into),
         }
+    }
+}
+
+pub fn kind_text(kind: wire::TabletKind) -> &'static str {
+    match kind {
+        wire::TabletKind::Replica => "replica",
+        wire::TabletKind::Rdonly => "rdonly",
+        wire::TabletKind::Unspecified => "unknown",
     }
 }
 
@@ -182,7 +186,7 @@ impl From<wire::Report> for Report {
             disk_free_bytes: report.disk_free_bytes,
             write_probe: report.write_probe.map(Into::into),
             disk_probe: report.disk_probe.map(Into::into),
-            lost: report.lost.into_iter().map(Into::into).collect(),
+            lost: report.lost,
             lost_left_out: report.lost_left_out,
             boot_id: report.boot_id,
         }

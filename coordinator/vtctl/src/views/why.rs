@@ -4,13 +4,10 @@
 use serde::Serialize;
 use vt_proto::{
     audit::{EventKind, EvidenceName},
-    wire,
+    wire::{self, Evidence},
 };
 
-use super::{
-    event::{Event, Evidence},
-    replica_set::ReplicaSet,
-};
+use super::{event::Event, replica_set::ReplicaSet};
 
 mod text;
 

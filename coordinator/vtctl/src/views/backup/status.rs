@@ -59,12 +59,6 @@ pub fn job_text(job: &wire::JobReport) -> Option<String> {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Alarm {
-    code: String,
-    message: String,
-}
-
-#[derive(Debug, Serialize)]
 pub struct Status {
     replica_set: String,
     summary: String,
@@ -75,7 +69,7 @@ pub struct Status {
     next_backup: Option<String>,
     policy: Option<Policy>,
     under_way: Vec<String>,
-    pub alarms: Vec<Alarm>,
+    pub alarms: Vec<wire::TaskProblem>,
 }
 
 impl Status {
@@ -97,14 +91,7 @@ impl Status {
                 .filter_map(job_text)
                 .chain(waiting)
                 .collect(),
-            alarms: set
-                .alarms
-                .into_iter()
-                .map(|it| Alarm {
-                    code: it.code,
-                    message: it.message,
-                })
-                .collect(),
+            alarms: set.alarms,
             policy: set.policy.map(Into::into),
             replica_set: set.replica_set,
         }
