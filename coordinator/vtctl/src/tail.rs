@@ -37,7 +37,7 @@ pub struct Limits {
 }
 
 /// What was read so far.
-pub struct Reader {
+pub struct TailReader {
     limits: Limits,
     stream: EventStreamReader,
     begun: bool,
@@ -49,7 +49,7 @@ pub struct Reader {
     pub transactions: Vec<Transaction>,
 }
 
-impl Reader {
+impl TailReader {
     /// Nothing yet.
     pub fn new(limits: Limits) -> Self {
         Self {

@@ -54,9 +54,9 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    fn note(&mut self, id: u64, began: Instant, outcome: Outcome) {
+    fn note(&mut self, id: u64, began: Instant, outcome: WriteResult) {
         match outcome {
-            Outcome::Acknowledged => {
+            WriteResult::Acknowledged => {
                 let (now, gap) = (Instant::now(), self.open_gap());
                 if gap > self.longest_gap {
                     self.longest_gap = gap;
@@ -66,11 +66,11 @@ impl Ledger {
                 self.acknowledged.insert(id);
                 self.times.insert(id, (began, now));
             }
-            Outcome::Refused(error) => {
+            WriteResult::Refused(error) => {
                 self.refused_ids.insert(id);
                 self.refuse(error);
             }
-            Outcome::Unknown(error) => {
+            WriteResult::Unknown(error) => {
                 self.unknown.insert(id);
                 self.keep_error(error);
             }
@@ -100,7 +100,7 @@ impl Ledger {
     }
 }
 
-enum Outcome {
+enum WriteResult {
     Acknowledged,
     Refused(String),
     Unknown(String),
@@ -268,7 +268,7 @@ async fn write_until_stopped(
         let id = next.fetch_add(1, Ordering::Relaxed);
         let began = Instant::now();
         let outcome = write_once(&mut live, id).await;
-        if !matches!(outcome, Outcome::Unknown(_)) {
+        if !matches!(outcome, WriteResult::Unknown(_)) {
             connection = Some(live);
         }
         lock(ledger).note(id, began, outcome);
@@ -278,18 +278,18 @@ async fn write_until_stopped(
     }
 }
 
-async fn write_once(connection: &mut Conn, id: u64) -> Outcome {
+async fn write_once(connection: &mut Conn, id: u64) -> WriteResult {
     // Which server this is stays in the row.
     let insert = format!("INSERT INTO acknowledged_write (id, payload) VALUES ({id}, @@server_id)");
     match tokio::time::timeout(STATEMENT_TIME_MAX, connection.query_drop(insert)).await {
-        Ok(Ok(())) => Outcome::Acknowledged,
+        Ok(Ok(())) => WriteResult::Acknowledged,
         Ok(Err(mysql_async::Error::Server(error)))
             if !error.message.contains("outcome unknown") =>
         {
-            Outcome::Refused(error.to_string())
+            WriteResult::Refused(error.to_string())
         }
-        Ok(Err(error)) => Outcome::Unknown(error.to_string()),
-        Err(_) => Outcome::Unknown("timed out waiting for an answer".to_owned()),
+        Ok(Err(error)) => WriteResult::Unknown(error.to_string()),
+        Err(_) => WriteResult::Unknown("timed out waiting for an answer".to_owned()),
     }
 }
 

@@ -10,13 +10,13 @@ use crate::{
     local::cluster::{Cluster, PORTS_HELP},
 };
 
+mod coordinators;
+mod create;
 mod demo;
 mod down;
-mod make;
 mod mysql;
 mod overview;
 mod restart;
-mod seats;
 mod status;
 mod up;
 mod write;
@@ -28,7 +28,7 @@ pub enum Command {
     /// Creates the cluster's directory, or starts the stopped processes of the cluster that is already there.
     /// Needs MySQL 8.0.26 or newer, and vt-coordinator and vt-agent next to this program or in VT_BIN_DIR.
     #[command(after_help = PORTS_HELP)]
-    Up(make::Arguments),
+    Up(create::Arguments),
     /// Start a demo cluster, kill its primary under load, shard a keyspace, restore a dropped table, and move shards
     Demo(demo::Arguments),
     /// Show the processes and the replica sets; exit code 1 if a process is not running

@@ -10,7 +10,7 @@ use crate::{
     fetch::{fetch_set, fetch_tablets},
     global::Global,
     output,
-    tail::{EVENT_BYTES_MAX, Limits, Reader},
+    tail::{EVENT_BYTES_MAX, Limits, TailReader},
     views::{
         lost::{Lost, text},
         tail::{self, Tail},
@@ -155,7 +155,7 @@ async fn read(
     kept: &LostTransactions,
     limits: Limits,
 ) -> Result<Tail, Failure> {
-    let mut reader = Reader::new(limits);
+    let mut reader = TailReader::new(limits);
     let (mut offset, mut bytes, mut broken) = (0, Vec::new(), None);
     while broken.is_none() && !reader.is_full() && bytes.len() <= EVENT_BYTES_MAX {
         let request = ReadLostRequest {

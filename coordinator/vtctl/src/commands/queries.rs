@@ -60,7 +60,7 @@ enum By {
 }
 
 #[derive(Debug, Serialize)]
-struct Found {
+struct QueryList {
     queries: Vec<Query>,
     routers: Vec<String>,
     /// Those that did not answer, and why.
@@ -83,7 +83,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
     let mut queries = query::merge(all);
     queries.sort_by_key(|query| std::cmp::Reverse(top.by.of(query)));
     queries.truncate(top.limit);
-    let found = Found {
+    let found = QueryList {
         queries,
         routers,
         missing: answers.missing,

@@ -193,9 +193,9 @@ async fn switchover(
     let after = loop {
         let set = fetch_set(client, &name).await?;
         match outcome(&before, &set, written.revision) {
-            Outcome::Done => break set,
-            Outcome::Waiting(text) => progress.step(&text),
-            Outcome::TakenBack(why) => {
+            SwitchoverState::Done => break set,
+            SwitchoverState::Waiting(text) => progress.step(&text),
+            SwitchoverState::TakenBack(why) => {
                 return Err(Failure::new(Kind::Refused, why)
                     .next(format!(
                         "`vtctl events --subject replica-set/{name}` says why"
@@ -285,20 +285,20 @@ async fn durability(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Outcome {
+enum SwitchoverState {
     Done,
     Waiting(String),
     TakenBack(String),
 }
 
-fn outcome(before: &ReplicaSet, now: &ReplicaSet, written_at: u64) -> Outcome {
+fn outcome(before: &ReplicaSet, now: &ReplicaSet, written_at: u64) -> SwitchoverState {
     let primary = output::or_dash(now.primary.as_ref());
     let stable = now.phase == "stable";
     if now.epoch > before.epoch && stable && now.serving {
-        return Outcome::Done;
+        return SwitchoverState::Done;
     }
     if now.epoch == before.epoch && stable && now.revision > written_at {
-        return Outcome::TakenBack(format!(
+        return SwitchoverState::TakenBack(format!(
             "the switchover of {} was rolled back; {primary} is still the primary",
             now.name
         ));
@@ -307,7 +307,7 @@ fn outcome(before: &ReplicaSet, now: &ReplicaSet, written_at: u64) -> Outcome {
         .blocked
         .as_ref()
         .map_or_else(String::new, |why| format!(": {why}"));
-    Outcome::Waiting(format!(
+    SwitchoverState::Waiting(format!(
         "epoch {}, {}, primary {primary}{why}",
         now.epoch, now.phase
     ))
@@ -344,9 +344,9 @@ mod tests {
         let establishing = Phase::Establishing(wire::Establishing {});
         let before = set(3, stable(), true, 10);
         let verdict = |now: ReplicaSet| match outcome(&before, &now, 11) {
-            Outcome::Done => "done",
-            Outcome::Waiting(_) => "waiting",
-            Outcome::TakenBack(_) => "taken back",
+            SwitchoverState::Done => "done",
+            SwitchoverState::Waiting(_) => "waiting",
+            SwitchoverState::TakenBack(_) => "taken back",
         };
         assert_eq!(verdict(set(3, switching, true, 11)), "waiting");
         assert_eq!(verdict(set(4, establishing, false, 12)), "waiting");

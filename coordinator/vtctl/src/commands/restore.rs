@@ -157,7 +157,7 @@ impl How {
 }
 
 #[derive(Debug, Default, Serialize)]
-struct Outcome {
+struct RestoreSummary {
     plans: Vec<Plan>,
     restores: Vec<Restore>,
 }
@@ -217,13 +217,13 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         plan(&target, &how, global),
     )
     .await?;
-    let mut outcome = Outcome::default();
+    let mut outcome = RestoreSummary::default();
     outcome.show(&plans, global)?;
     if !how.dry_run {
         let id = start(target, plans, global).await?;
         outcome.follow(&id, !how.no_wait, global).await?;
     }
-    output::print(global.output, &outcome, Outcome::text)
+    output::print(global.output, &outcome, RestoreSummary::text)
 }
 
 async fn list(global: &Global) -> anyhow::Result<()> {
@@ -292,7 +292,7 @@ async fn start(
         .id)
 }
 
-impl Outcome {
+impl RestoreSummary {
     /// People see the plans before anything begins; JSON has them at the end.
     fn show(&mut self, plans: &[RestorePlan], global: &Global) -> anyhow::Result<()> {
         let mut plans: Vec<Plan> = plans.iter().cloned().map(Plan::of).collect();

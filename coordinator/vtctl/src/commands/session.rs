@@ -67,7 +67,7 @@ pub struct KillArguments {
 }
 
 #[derive(Debug, Serialize)]
-struct Found {
+struct SessionList {
     sessions: Vec<Session>,
     /// How many there were to choose from.
     count: usize,
@@ -106,7 +106,7 @@ async fn run_list(list: &List, global: &Global) -> anyhow::Result<()> {
     let count = sessions.len();
     session::sort(&mut sessions);
     sessions.truncate(list.limit);
-    let found = Found {
+    let found = SessionList {
         sessions,
         count,
         missing: answers.missing,

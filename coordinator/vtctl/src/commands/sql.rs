@@ -17,7 +17,7 @@ use crate::{
 
 mod rows;
 
-use rows::Outcome;
+use rows::StatementResult;
 
 /// Statements wait for a moving primary; then this is long enough.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -80,7 +80,9 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let _ = tokio::time::timeout(CONNECT_TIMEOUT, connection.disconnect()).await;
     match global.output {
         Format::Table => Ok(()),
-        Format::Json => output::print(Format::Json, &outcomes, |_: &Vec<Outcome>| String::new()),
+        Format::Json => output::print(Format::Json, &outcomes, |_: &Vec<StatementResult>| {
+            String::new()
+        }),
     }
 }
 

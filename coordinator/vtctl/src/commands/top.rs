@@ -21,7 +21,7 @@ use crate::{
     failure::Failure,
     global::Global,
     output::{self, Format},
-    views::top::{Choices, Sight, Wish, fitted},
+    views::top::{Choices, ClusterActivity, KeyAction, fitted},
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -33,12 +33,12 @@ const KEYS_MAX: usize = 64;
 
 pub async fn run(global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?;
-    let sight = look(&mut client).await?;
+    let cluster = look(&mut client).await?;
     if global.output == Format::Table && io::stdout().is_terminal() && io::stdin().is_terminal() {
-        return live(sight, client, global).await;
+        return live(cluster, client, global).await;
     }
-    output::print(global.output, &sight.json(), |_| {
-        sight.lines(&Choices::default(), PLAIN_SIZE).join("\n")
+    output::print(global.output, &cluster.json(), |_| {
+        cluster.lines(&Choices::default(), PLAIN_SIZE).join("\n")
     })
 }
 
@@ -53,8 +53,8 @@ pub async fn activity(client: &mut Client) -> Result<ActivityView, Failure> {
         .await
 }
 
-async fn look(client: &mut Client) -> Result<Sight, Failure> {
-    Ok(Sight {
+async fn look(client: &mut Client) -> Result<ClusterActivity, Failure> {
+    Ok(ClusterActivity {
         status: status::fetch(client, None).await?,
         activity: activity(client).await?,
     })
@@ -71,7 +71,11 @@ async fn kill(global: &Global, request: KillSessionRequest) -> anyhow::Result<()
     Ok(())
 }
 
-async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::Result<()> {
+async fn live(
+    mut cluster: ClusterActivity,
+    mut client: Client,
+    global: &Global,
+) -> anyhow::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
     let _screen = Screen::take().context("cannot set up the terminal")?;
     let (mut keys, mut choices, mut trouble) = (keys(), Choices::default(), None);
@@ -84,17 +88,17 @@ async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::
         }
     });
     loop {
-        draw(&sight, &choices, trouble.as_deref())?;
+        draw(&cluster, &choices, trouble.as_deref())?;
         tokio::select! {
             () = &mut looking => return Ok(()),
             _ = terminated.recv() => return Ok(()),
             Some(looked) = newest.recv(), if !choices.is_paused() => match looked {
-                Ok(fresh) => (sight, trouble) = (fresh, None),
+                Ok(fresh) => (cluster, trouble) = (fresh, None),
                 Err(failure) => trouble = Some(format!("NOT UP TO DATE: {}", failure.message)),
             },
-            key = keys.recv() => match key.map_or(Some(Wish::Quit), |key| choices.press(key, &sight.activity)) {
-                Some(Wish::Quit) => return Ok(()),
-                Some(Wish::Kill(request)) => {
+            key = keys.recv() => match key.map_or(Some(KeyAction::Quit), |key| choices.press(key, &cluster.activity)) {
+                Some(KeyAction::Quit) => return Ok(()),
+                Some(KeyAction::Kill(request)) => {
                     let outcome = kill(global, request).await;
                     choices.news = outcome.map_or_else(|it| it.to_string(), |()| "kill request sent for the session".to_owned());
                 }
@@ -104,14 +108,14 @@ async fn live(mut sight: Sight, mut client: Client, global: &Global) -> anyhow::
     }
 }
 
-fn draw(sight: &Sight, choices: &Choices, trouble: Option<&str>) -> io::Result<()> {
+fn draw(cluster: &ClusterActivity, choices: &Choices, trouble: Option<&str>) -> io::Result<()> {
     let size = terminal::size()
         .ok()
         .filter(|(width, height)| *width.min(height) > 0);
     let (width, height) = size.unwrap_or(USUAL_SIZE);
     // A line that fills the last column would lose its last character to the erasing behind it.
     let (width, height) = (usize::from(width) - 1, usize::from(height) - 1);
-    let mut lines = sight.lines(choices, (width, height));
+    let mut lines = cluster.lines(choices, (width, height));
     lines.resize(height, String::new());
     if let (Some(first), Some(trouble)) = (lines.first_mut(), trouble) {
         *first = fitted(trouble, width);

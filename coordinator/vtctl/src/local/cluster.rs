@@ -60,18 +60,18 @@ pub struct Settings {
     #[serde(default)]
     pub tls: bool,
     /// The coordinators, once their group differs from the one that was made.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub seats: Vec<Seat>,
+    #[serde(rename = "seats", default, skip_serializing_if = "Vec::is_empty")]
+    pub changed_group: Vec<LocalCoordinator>,
 }
 
 /// One coordinator. Its pages are on the port after this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
+pub struct LocalCoordinator {
     pub id: u16,
     pub port: u16,
 }
 
-impl Seat {
+impl LocalCoordinator {
     pub fn address(self) -> String {
         format!("{HOST}:{}", self.port)
     }
@@ -268,23 +268,28 @@ impl Cluster {
 
     /// Where the coordinators serve, as `host:port`.
     pub fn coordinator_addresses(&self) -> Vec<String> {
-        self.seats().into_iter().map(Seat::address).collect()
+        self.local_coordinators()
+            .into_iter()
+            .map(LocalCoordinator::address)
+            .collect()
     }
 
-    pub fn seats(&self) -> Vec<Seat> {
-        let made = |index| Seat {
+    pub fn local_coordinators(&self) -> Vec<LocalCoordinator> {
+        let made = |index| LocalCoordinator {
             id: index + 1,
             port: self.coordinator_port(index),
         };
-        match self.settings.seats.is_empty() {
+        match self.settings.changed_group.is_empty() {
             true => (0..self.settings.coordinators).map(made).collect(),
-            false => self.settings.seats.clone(),
+            false => self.settings.changed_group.clone(),
         }
     }
 
     /// The coordinators.
     pub fn coordinators(&self) -> impl Iterator<Item = Member> + '_ {
-        self.seats().into_iter().map(Seat::member)
+        self.local_coordinators()
+            .into_iter()
+            .map(LocalCoordinator::member)
     }
 
     /// The agents.
@@ -405,7 +410,7 @@ pub mod tests {
                 cell: "zone1".to_owned(),
                 mysql_prefix: None,
                 tls: true,
-                seats: Vec::new(),
+                changed_group: Vec::new(),
             },
         }
     }

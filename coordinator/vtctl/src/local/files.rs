@@ -62,7 +62,7 @@ fn config_of(cluster: &Cluster, member: &Member) -> Table {
 }
 
 /// Gives new members their files, and tells the agents' files where the coordinators are. What people changed by hand stays.
-pub fn write_seats(cluster: &Cluster) -> anyhow::Result<()> {
+pub fn write_coordinators(cluster: &Cluster) -> anyhow::Result<()> {
     for member in cluster.members() {
         let path = cluster.config_file(&member);
         let config = match member.kind {
@@ -193,8 +193,8 @@ fn coordinator_config(cluster: &Cluster, member: &Member) -> Table {
     let MemberKind::Coordinator { id, grpc, http } = member.kind else {
         unreachable!("only coordinators are configured here");
     };
-    let seats = cluster.seats().into_iter();
-    let members = seats.map(|seat| (seat.id.to_string(), seat.address().into()));
+    let group = cluster.local_coordinators().into_iter();
+    let members = group.map(|it| (it.id.to_string(), it.address().into()));
     let mut config = table([
         ("cluster", "local".into()),
         ("member_id", i64::from(id).into()),

@@ -8,7 +8,7 @@ use tokio::{
     net::UnixStream,
 };
 
-use super::process::Mark;
+use super::process::ProcessId;
 
 /// Names of the guard's files in the agent's data directory.
 const SOCKET_FILE: &str = "guard.sock";
@@ -21,8 +21,8 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// How a guard and its mysqld stand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuardStatus {
-    pub guard: Option<Mark>,
-    pub mysqld: Option<Mark>,
+    pub guard: Option<ProcessId>,
+    pub mysqld: Option<ProcessId>,
     /// What is known of its latest exit, while it is down.
     pub last_exit: Option<String>,
 }
@@ -89,23 +89,23 @@ async fn ask(data_dir: &Path) -> anyhow::Result<GuardStatus> {
             data_dir.display()
         ),
     };
-    let mysqld = status.server.pid.and_then(Mark::of);
+    let mysqld = status.server.pid.and_then(ProcessId::of);
     let last_exit = status
         .last_exit
         .map(|exit| exit.how)
         .filter(|_| mysqld.is_none());
     Ok(GuardStatus {
-        guard: Mark::of(status.guard_pid),
+        guard: ProcessId::of(status.guard_pid),
         mysqld,
         last_exit,
     })
 }
 
-fn orphan(data_dir: &Path) -> Option<Mark> {
+fn orphan(data_dir: &Path) -> Option<ProcessId> {
     let text = std::fs::read(data_dir.join(STATE_FILE)).ok()?;
     let state: State = serde_json::from_slice(&text).ok()?;
     let process = state.process?;
-    Mark::of(process.pid).filter(|mark| mark.start_ticks == process.start_ticks)
+    ProcessId::of(process.pid).filter(|mark| mark.start_ticks == process.start_ticks)
 }
 
 /// Ends guard and mysqld within the limit: by the guard where there is one, since it knows when a clean shutdown would
@@ -158,7 +158,7 @@ mod tests {
     async fn without_a_guard_the_state_file_finds_mysqld() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(status(dir.path()).await, GuardStatus::default());
-        let own = Mark::of(std::process::id().cast_signed()).unwrap();
+        let own = ProcessId::of(std::process::id().cast_signed()).unwrap();
         let text = |ticks| {
             format!(
                 r#"{{"incarnation":1,"process":{{"pid":{},"start_ticks":{ticks}}}}}"#,

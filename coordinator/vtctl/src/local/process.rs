@@ -29,7 +29,7 @@ const LOG_TAIL_LINES: usize = 6;
 
 /// What tells a process from another that got the same number later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct ProcessId {
     pub pid: i32,
     /// Since the host's start, in the kernel's clock ticks.
     pub start_ticks: u64,
@@ -37,7 +37,7 @@ pub struct Mark {
     pub boot_id: String,
 }
 
-impl Mark {
+impl ProcessId {
     /// The mark of the process that has this number now.
     pub fn of(pid: i32) -> Option<Self> {
         let (state, start_ticks) = stat(pid)?;
@@ -52,7 +52,7 @@ impl Mark {
 
     /// Whether that process still runs.
     pub fn alive(&self) -> bool {
-        Mark::of(self.pid).as_ref() == Some(self)
+        ProcessId::of(self.pid).as_ref() == Some(self)
     }
 
     /// Sends the signal if the process still runs.
@@ -133,7 +133,7 @@ fn boot_id() -> String {
 }
 
 /// Starts a program with `--config FILE`, detached from this terminal; its output goes to the log.
-pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Mark> {
+pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<ProcessId> {
     let open = fs::OpenOptions::new().create(true).append(true).open(log);
     let output = open.with_context(|| format!("cannot open {}", log.display()))?;
     let errors = output
@@ -152,7 +152,7 @@ pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Mark> 
         .spawn()
         .with_context(|| format!("cannot start {}", program.display()))?;
     let pid = i32::try_from(child.id()).context("the process id is out of range")?;
-    Mark::of(pid).with_context(|| {
+    ProcessId::of(pid).with_context(|| {
         format!(
             "{} exited immediately; see {}",
             program.display(),
@@ -210,14 +210,14 @@ mod tests {
 
     #[test]
     fn a_mark_names_one_process_only() {
-        let own = Mark::of(std::process::id().cast_signed()).unwrap();
+        let own = ProcessId::of(std::process::id().cast_signed()).unwrap();
         assert!(own.alive());
-        let reused = Mark {
+        let reused = ProcessId {
             start_ticks: own.start_ticks + 1,
             ..own.clone()
         };
         assert!(!reused.alive());
-        let before_reboot = Mark {
+        let before_reboot = ProcessId {
             boot_id: "other".to_owned(),
             ..own
         };
@@ -227,14 +227,14 @@ mod tests {
     #[tokio::test]
     async fn a_process_is_ended_and_found_gone() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let mark = Mark::of(child.id().cast_signed()).unwrap();
+        let mark = ProcessId::of(child.id().cast_signed()).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sleep.json");
         mark.save(&path).unwrap();
-        assert_eq!(Mark::load_alive(&path).unwrap(), Some(mark.clone()));
+        assert_eq!(ProcessId::load_alive(&path).unwrap(), Some(mark.clone()));
         // A zombie counts as gone, so nobody has to wait for the child first.
         assert!(!mark.end(Duration::from_secs(5)).await.unwrap());
-        assert_eq!(Mark::load_alive(&path).unwrap(), None);
+        assert_eq!(ProcessId::load_alive(&path).unwrap(), None);
         child.wait().unwrap();
     }
 

@@ -11,14 +11,14 @@ const ALL: Limits = Limits {
     rows: 100,
 };
 
-fn read(limits: Limits) -> Reader {
-    let mut reader = Reader::new(limits);
+fn read(limits: Limits) -> TailReader {
+    let mut reader = TailReader::new(limits);
     let used = reader.read(LOG).unwrap();
     assert!(reader.is_full() || used == LOG.len(), "{used}");
     reader
 }
 
-fn changes(reader: &Reader) -> Vec<Value> {
+fn changes(reader: &TailReader) -> Vec<Value> {
     let all = reader.transactions.iter();
     all.map(|it| serde_json::to_value(&it.changes).unwrap())
         .collect()
@@ -100,7 +100,7 @@ fn every_transaction_is_told_with_its_changes() {
 fn it_is_the_same_however_it_comes_in_pieces() {
     let whole = changes(&read(ALL));
     for length in [1, 7, 100, 1_000] {
-        let (mut reader, mut bytes) = (Reader::new(ALL), Vec::new());
+        let (mut reader, mut bytes) = (TailReader::new(ALL), Vec::new());
         for piece in LOG.chunks(length) {
             bytes.extend(piece);
             let used = reader.read(&bytes).unwrap();
@@ -130,7 +130,7 @@ fn no_more_is_told_than_was_asked_for() {
 #[test]
 fn a_tail_that_ends_early_is_told_as_far_as_it_goes() {
     for cut in [1, 30, 40] {
-        let mut reader = Reader::new(ALL);
+        let mut reader = TailReader::new(ALL);
         let used = reader.read(&LOG[..LOG.len() - cut]).unwrap();
         assert!(used < LOG.len() - cut || !reader.ends_whole(), "{cut}");
         assert_eq!(reader.transactions.len(), 5);
@@ -139,12 +139,12 @@ fn a_tail_that_ends_early_is_told_as_far_as_it_goes() {
 
 #[test]
 fn what_is_damaged_is_an_error_and_no_panic() {
-    assert!(Reader::new(ALL).read(b"no binary log").is_err());
+    assert!(TailReader::new(ALL).read(b"no binary log").is_err());
     // Behind the description of the format: there everything has a checksum.
     for at in 200..LOG.len() {
         let mut log = LOG.to_vec();
         log[at] ^= 0x20;
-        let mut reader = Reader::new(ALL);
+        let mut reader = TailReader::new(ALL);
         let is_whole = reader.read(&log).is_ok_and(|used| used == log.len());
         assert!(!is_whole, "byte {at}");
     }

@@ -8,7 +8,7 @@ use crate::output::{or_dash, table};
 
 /// Saved transactions, with the tablet whose host has them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Kept {
+pub struct SavedTransactions {
     pub replica_set: String,
     pub tablet: String,
     /// Where its mysqld listens, as host:port.
@@ -20,7 +20,7 @@ pub struct Kept {
 /// Everything that is kept, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Lost {
-    pub kept: Vec<Kept>,
+    pub kept: Vec<SavedTransactions>,
     /// Tablets with more than they report, and how many more.
     pub more: Vec<(String, u32)>,
     /// Tablets that the leader has not heard: what they keep is not known.
@@ -43,7 +43,7 @@ impl Lost {
                 all.unheard.push(tablet.alias.clone());
                 continue;
             };
-            let kept = report.lost.iter().map(|lost| Kept {
+            let kept = report.lost.iter().map(|lost| SavedTransactions {
                 replica_set: tablet.replica_set.clone(),
                 tablet: tablet.alias.clone(),
                 mysql: tablet.mysql.clone(),
@@ -69,7 +69,7 @@ pub fn text(lost: &Lost) -> String {
         "SAVED AT",
         "GTIDS",
     ];
-    let row = |kept: &Kept| {
+    let row = |kept: &SavedTransactions| {
         [
             kept.replica_set.clone(),
             kept.lost.epoch.to_string(),

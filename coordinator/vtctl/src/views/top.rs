@@ -18,7 +18,7 @@ const ESCAPE: char = '\x1b';
 const ENDS: [char; 2] = ['\x03', '\x04'];
 
 /// What the coordinators said at one moment.
-pub struct Sight {
+pub struct ClusterActivity {
     pub status: Status,
     pub activity: ActivityView,
 }
@@ -45,7 +45,7 @@ pub struct Choices {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum KeyAction {
     Quit,
     Kill(KillSessionRequest),
 }
@@ -56,15 +56,15 @@ impl Choices {
         matches!(self.question, Question::Which(_) | Question::Sure(_))
     }
 
-    pub fn press(&mut self, key: char, activity: &ActivityView) -> Option<Wish> {
+    pub fn press(&mut self, key: char, activity: &ActivityView) -> Option<KeyAction> {
         self.news.clear();
         let edit = |text: &mut String| match key {
             '\x7f' | '\x08' => drop(text.pop()),
             _ => text.extend((!key.is_control()).then_some(key)),
         };
         self.question = match (std::mem::take(&mut self.question), key) {
-            _ if ENDS.contains(&key) => return Some(Wish::Quit),
-            (Question::None, 'q') => return Some(Wish::Quit),
+            _ if ENDS.contains(&key) => return Some(KeyAction::Quit),
+            (Question::None, 'q') => return Some(KeyAction::Quit),
             (Question::None, 's') => {
                 self.order = (self.order + 1) % ORDERS.len();
                 Question::None
@@ -95,7 +95,7 @@ impl Choices {
                 Question::Which(typed)
             }
             (Question::Sure(session), 'y') => {
-                return Some(Wish::Kill(KillSessionRequest {
+                return Some(KeyAction::Kill(KillSessionRequest {
                     link: session.link,
                     id: session.id,
                     statement_only: false,
@@ -166,7 +166,7 @@ fn columns<const N: usize>(
         .collect()
 }
 
-impl Sight {
+impl ClusterActivity {
     /// At most `height` lines.
     pub fn lines(&self, choices: &Choices, (width, height): (usize, usize)) -> Vec<String> {
         let (activity, load) = (&self.activity, self.activity.load.unwrap_or_default());
@@ -317,7 +317,7 @@ mod tests {
 
     use super::*;
 
-    fn sight() -> Sight {
+    fn cluster() -> ClusterActivity {
         let statement = |number: u64| StatementKind {
             text: format!("SELECT c{number} {}", "\x1b[2J é".repeat(40)),
             total_us: 100 - number,
@@ -330,7 +330,7 @@ mod tests {
             user: format!("user{id}"),
             ..BusySession::default()
         };
-        Sight {
+        ClusterActivity {
             status: StatusView::default().into(),
             activity: ActivityView {
                 statements: (0..60).map(statement).collect(),
@@ -341,19 +341,19 @@ mod tests {
         }
     }
 
-    fn typed(keys: &str) -> (Choices, Vec<Wish>) {
-        let (mut choices, activity) = (Choices::default(), sight().activity);
-        let wishes = keys
+    fn typed(keys: &str) -> (Choices, Vec<KeyAction>) {
+        let (mut choices, activity) = (Choices::default(), cluster().activity);
+        let actions = keys
             .chars()
             .filter_map(|key| choices.press(key, &activity))
             .collect();
-        (choices, wishes)
+        (choices, actions)
     }
 
     #[test]
     fn a_screen_fits_any_terminal() {
         for size in [(80, 23), (200, 60), (10, 3), (0, 0)] {
-            let lines = sight().lines(&Choices::default(), size);
+            let lines = cluster().lines(&Choices::default(), size);
             assert_eq!(lines.len(), size.1);
             assert!(
                 lines
@@ -365,8 +365,8 @@ mod tests {
 
     #[test]
     fn shards_are_shown_only_if_a_statement_asked_several() {
-        let mut seen = sight();
-        let screen = |it: &Sight| it.lines(&Choices::default(), (80, 23)).join("\n");
+        let mut seen = cluster();
+        let screen = |it: &ClusterActivity| it.lines(&Choices::default(), (80, 23)).join("\n");
         assert!(!screen(&seen).contains("SHARDS"));
         seen.activity.statements[1].further_shards = 15;
         assert!(screen(&seen).contains("SHARDS  SHIPPED"));
@@ -381,7 +381,7 @@ mod tests {
             ("/C42x\x7f\r", "c42 ", "c0 "),
             ("/c42\r\x1b", "c0 ", "c42 "),
         ] {
-            let text = sight().lines(&typed(keys).0, (80, 23)).join("\n");
+            let text = cluster().lines(&typed(keys).0, (80, 23)).join("\n");
             assert!(
                 text.contains(shown) && !text.contains(hidden),
                 "{keys:?}\n{text}"
@@ -392,23 +392,23 @@ mod tests {
     #[test]
     fn a_session_ends_only_after_a_yes() {
         let kill = |id| {
-            vec![Wish::Kill(KillSessionRequest {
+            vec![KeyAction::Kill(KillSessionRequest {
                 link: 7,
                 id,
                 statement_only: false,
             })]
         };
-        for (keys, wishes) in [
+        for (keys, actions) in [
             ("k2\ry", kill(101)),
             ("/user15\rk2\ry", kill(151)),
             ("k2\rn", vec![]),
             ("k0\ry", vec![]),
             ("k99\ry", vec![]),
             ("/q", vec![]),
-            ("q", vec![Wish::Quit]),
-            ("k\x03", vec![Wish::Quit]),
+            ("q", vec![KeyAction::Quit]),
+            ("k\x03", vec![KeyAction::Quit]),
         ] {
-            assert_eq!(typed(keys).1, wishes, "{keys:?}");
+            assert_eq!(typed(keys).1, actions, "{keys:?}");
         }
     }
 }

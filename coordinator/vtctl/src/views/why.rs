@@ -89,7 +89,7 @@ pub struct Why {
 pub struct Change {
     /// "first primary", "failover", "switchover" or "restored".
     pub kind: &'static str,
-    pub outcome: Outcome,
+    pub outcome: ChangeOutcome,
     /// The epoch that it begins, or, taken back, in which it was tried.
     pub epoch: Option<u64>,
     pub from: Option<String>,
@@ -100,15 +100,15 @@ pub struct Change {
     pub phases: Vec<Phase>,
     /// From the first sign of trouble to the end, or to the newest event.
     pub total_ms: u64,
-    pub decided: Vec<Step>,
-    pub later: Vec<Step>,
+    pub decided: Vec<TimedEvent>,
+    pub later: Vec<TimedEvent>,
     /// Later events that are not told.
     pub later_left_out: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum ChangeOutcome {
     Open,
     TakenBack,
     /// Another change began before this one was over.
@@ -124,7 +124,7 @@ pub struct Phase {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Step {
+pub struct TimedEvent {
     pub sequence: u64,
     pub time: String,
     /// Since the first decision.
@@ -141,7 +141,7 @@ pub struct Waiting {
 }
 
 /// Events that belong together.
-struct Story<'a> {
+struct ChangeEvents<'a> {
     events: Vec<&'a wire::EventView>,
     /// Whether its first event is known.
     has_beginning: bool,
@@ -176,16 +176,16 @@ pub fn explain(
 }
 
 /// The change that began an epoch, else the last that was tried in it.
-fn begun<'a, 'b>(stories: &'b [Story<'a>], epoch: u64) -> Option<&'b Story<'a>> {
+fn begun<'a, 'b>(stories: &'b [ChangeEvents<'a>], epoch: u64) -> Option<&'b ChangeEvents<'a>> {
     let of_epoch = || stories.iter().rev().filter(|it| it.epoch() == Some(epoch));
-    let taken_back = |it: &&Story<'_>| it.outcome() == Outcome::TakenBack;
+    let taken_back = |it: &&ChangeEvents<'_>| it.outcome() == ChangeOutcome::TakenBack;
     of_epoch()
         .find(|it| !taken_back(it))
         .or_else(|| of_epoch().next())
 }
 
-fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
-    let mut stories: Vec<Story<'_>> = Vec::new();
+fn stories(events: &[wire::EventView]) -> Vec<ChangeEvents<'_>> {
+    let mut stories: Vec<ChangeEvents<'_>> = Vec::new();
     let mut is_under_way = false;
     for event in events {
         let kind = kind(event);
@@ -195,7 +195,7 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
             if let Some(last) = stories.last_mut() {
                 last.overtaken = is_under_way;
             }
-            stories.push(Story {
+            stories.push(ChangeEvents {
                 events: vec![event],
                 has_beginning: true,
                 overtaken: false,
@@ -205,7 +205,7 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
         }
         let is_part = kind.starts_with("failover.") || kind.starts_with("switchover.");
         if stories.is_empty() && is_part {
-            stories.push(Story {
+            stories.push(ChangeEvents {
                 events: Vec::new(),
                 has_beginning: false,
                 overtaken: false,
@@ -220,13 +220,13 @@ fn stories(events: &[wire::EventView]) -> Vec<Story<'_>> {
     stories
 }
 
-impl Story<'_> {
-    fn outcome(&self) -> Outcome {
+impl ChangeEvents<'_> {
+    fn outcome(&self) -> ChangeOutcome {
         match self.events.last().map(|event| kind(event)) {
-            Some(kind) if kind == OPEN => Outcome::Open,
-            Some(kind) if kind == TAKEN_BACK => Outcome::TakenBack,
-            _ if self.overtaken => Outcome::Overtaken,
-            _ => Outcome::UnderWay,
+            Some(kind) if kind == OPEN => ChangeOutcome::Open,
+            Some(kind) if kind == TAKEN_BACK => ChangeOutcome::TakenBack,
+            _ if self.overtaken => ChangeOutcome::Overtaken,
+            _ => ChangeOutcome::UnderWay,
         }
     }
 
@@ -258,7 +258,7 @@ impl Story<'_> {
     }
 }
 
-fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Change {
+fn change(set: &ReplicaSet, story: &ChangeEvents<'_>, events: &[wire::EventView]) -> Change {
     let first = story.events.first().copied();
     let last = story.events.last().copied();
     let began_ms = first.map_or(0, time_ms);
@@ -280,9 +280,9 @@ fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Ch
     let later = events.iter().filter(|event| {
         last.is_some_and(|last| event.sequence > last.sequence) && !story.overtaken
     });
-    let later: Vec<Step> = later.map(|event| step(event, began_ms)).collect();
+    let later: Vec<TimedEvent> = later.map(|event| step(event, began_ms)).collect();
     let mut steps = later.into_iter();
-    let told: Vec<Step> = steps.by_ref().take(LATER_EVENTS_MAX).collect();
+    let told: Vec<TimedEvent> = steps.by_ref().take(LATER_EVENTS_MAX).collect();
     Change {
         kind: first.map_or("change", |event| match kind(event) {
             kind if kind == EventKind::FailoverForm => "first primary",
@@ -304,7 +304,7 @@ fn change(set: &ReplicaSet, story: &Story<'_>, events: &[wire::EventView]) -> Ch
     }
 }
 
-fn phases(story: &Story<'_>) -> Vec<Phase> {
+fn phases(story: &ChangeEvents<'_>) -> Vec<Phase> {
     let in_parts = story.said(EvidenceName::PromiseMs).is_some();
     let measured = PHASES
         .iter()
@@ -325,7 +325,7 @@ fn seen(event: &wire::EventView) -> Vec<Evidence> {
     .collect()
 }
 
-fn step(event: &wire::EventView, began_ms: u64) -> Step {
+fn step(event: &wire::EventView, began_ms: u64) -> TimedEvent {
     let Event {
         sequence,
         time,
@@ -333,7 +333,7 @@ fn step(event: &wire::EventView, began_ms: u64) -> Step {
         message,
         ..
     } = Event::from(event.clone());
-    Step {
+    TimedEvent {
         sequence,
         time,
         after_ms: time_ms(event).saturating_sub(began_ms),

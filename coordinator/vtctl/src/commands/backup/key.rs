@@ -23,7 +23,7 @@ pub enum Command {
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct KeyFile<'a> {
     file: &'a PathBuf,
     id: String,
 }
@@ -37,7 +37,7 @@ pub fn run(command: &Command, global: &Global) -> anyhow::Result<()> {
         ),
         Command::Show { file } => (file, Key::read(file)?, ""),
     };
-    output::print(global.output, &Shown { file, id: key.id() }, |it| {
+    output::print(global.output, &KeyFile { file, id: key.id() }, |it| {
         format!("{} holds the key with id {}{next}", file.display(), it.id)
     })
 }

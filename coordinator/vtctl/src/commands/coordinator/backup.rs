@@ -37,7 +37,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// What a backup's file says of itself.
 #[derive(Serialize)]
-struct Shown {
+struct BackupFile {
     file: String,
     cluster_id: String,
     index: u64,
@@ -47,7 +47,7 @@ struct Shown {
     bytes: usize,
 }
 
-impl Shown {
+impl BackupFile {
     fn new(file: &Path, backup: &Backup, bytes: usize) -> Self {
         let milliseconds = i64::try_from(backup.time_unix_ms).unwrap_or(i64::MAX);
         let time = DateTime::<Utc>::from_timestamp_millis(milliseconds);
@@ -86,8 +86,8 @@ pub async fn backup(global: &Global, file: &Path) -> anyhow::Result<()> {
                 let backup =
                     Backup::from_bytes(&bytes).context("the coordinator sent an invalid backup")?;
                 write(file, &bytes)?;
-                let shown = Shown::new(file, &backup, bytes.len());
-                return output::print(global.output, &shown, Shown::text);
+                let shown = BackupFile::new(file, &backup, bytes.len());
+                return output::print(global.output, &shown, BackupFile::text);
             }
             Ok(Err(failure)) => failed = Some(failure),
             Err(_) => {
@@ -153,8 +153,8 @@ fn read(file: &Path) -> anyhow::Result<(Vec<u8>, Backup)> {
 
 pub fn verify(global: &Global, file: &Path) -> anyhow::Result<()> {
     let (bytes, backup) = read(file)?;
-    let shown = Shown::new(file, &backup, bytes.len());
-    output::print(global.output, &shown, Shown::text)
+    let shown = BackupFile::new(file, &backup, bytes.len());
+    output::print(global.output, &shown, BackupFile::text)
 }
 
 #[derive(Serialize)]

@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What was asked for.
 #[derive(Debug, Default)]
-struct Wish {
+struct MembershipChange {
     joins: Option<u64>,
     leaves: Option<u64>,
 }
@@ -56,11 +56,11 @@ pub async fn add(global: &Global, address: String, wait: &Wait) -> anyhow::Resul
             admin.add_coordinator(request).await
         })
         .await?;
-    let wish = Wish {
+    let change = MembershipChange {
         joins: Some(answer.id),
         leaves: None,
     };
-    follow(global, &mut client, answer.revision, wish, wait).await
+    follow(global, &mut client, answer.revision, change, wait).await
 }
 
 pub async fn remove(global: &Global, id: u64, wait: &Wait) -> anyhow::Result<()> {
@@ -74,11 +74,11 @@ pub async fn remove(global: &Global, id: u64, wait: &Wait) -> anyhow::Result<()>
             admin.remove_coordinator(request).await
         })
         .await?;
-    let wish = Wish {
+    let change = MembershipChange {
         joins: None,
         leaves: Some(id),
     };
-    follow(global, &mut client, answer.revision, wish, wait).await
+    follow(global, &mut client, answer.revision, change, wait).await
 }
 
 pub async fn replace(global: &Global, id: u64, address: String, wait: &Wait) -> anyhow::Result<()> {
@@ -93,11 +93,11 @@ pub async fn replace(global: &Global, id: u64, address: String, wait: &Wait) -> 
             admin.replace_coordinator(request).await
         })
         .await?;
-    let wish = Wish {
+    let change = MembershipChange {
         joins: Some(answer.id),
         leaves: Some(id),
     };
-    follow(global, &mut client, answer.revision, wish, wait).await
+    follow(global, &mut client, answer.revision, change, wait).await
 }
 
 pub async fn set_address(global: &Global, id: u64, address: String) -> anyhow::Result<()> {
@@ -173,18 +173,18 @@ async fn follow(
     global: &Global,
     client: &mut Client,
     revision: u64,
-    wish: Wish,
+    change: MembershipChange,
     wait: &Wait,
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     let first = group(client, false).await?;
-    let configuration = wish.joins.map(|id| first.configuration_of(id));
-    if let (Some(id), Some(configuration)) = (wish.joins, &configuration) {
+    let configuration = change.joins.map(|id| first.configuration_of(id));
+    if let (Some(id), Some(configuration)) = (change.joins, &configuration) {
         note(&format!(
             "start vt-coordinator for member {id} with an empty data directory and a configuration that contains:\n\n{configuration}"
         ));
     }
-    if wish.joins.is_some() && global.is_local() {
+    if change.joins.is_some() && global.is_local() {
         note("In a local cluster, run `vtctl local up` in another terminal to do this.");
     }
     let done = !wait.no_wait;
@@ -192,7 +192,7 @@ async fn follow(
         let deadline = began + global.timeout_or(CHANGE_TIMEOUT);
         let mut progress = Progress::quietly();
         loop {
-            let Some(missing) = missing(&group(client, false).await?, &wish) else {
+            let Some(missing) = missing(&group(client, false).await?, &change) else {
                 break;
             };
             if Instant::now() >= deadline {
@@ -207,8 +207,8 @@ async fn follow(
     }
     let changed = Changed {
         revision,
-        joins: wish.joins,
-        leaves: wish.leaves,
+        joins: change.joins,
+        leaves: change.leaves,
         done,
         duration_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
         configuration,
@@ -230,8 +230,8 @@ fn text(changed: &Changed) -> String {
 }
 
 /// What the group still lacks; nothing if it is as wished.
-fn missing(group: &Group, wish: &Wish) -> Option<String> {
-    let joining = wish.joins.and_then(|id| match group.member(id) {
+fn missing(group: &Group, change: &MembershipChange) -> Option<String> {
+    let joining = change.joins.and_then(|id| match group.member(id) {
         None => Some(format!("coordinator {id} is not in the group any more")),
         Some(member) if member.part == "voter" => None,
         Some(member) => Some(format!(
@@ -239,7 +239,7 @@ fn missing(group: &Group, wish: &Wish) -> Option<String> {
             member.address, member.part
         )),
     });
-    let leaving = wish
+    let leaving = change
         .leaves
         .filter(|id| group.member(*id).is_some())
         .map(|id| format!("coordinator {id} is still leaving"));
@@ -266,7 +266,7 @@ mod tests {
                 .collect(),
             ..Group::default()
         };
-        let wish = Wish {
+        let change = MembershipChange {
             joins: Some(4),
             leaves: Some(2),
         };
@@ -287,7 +287,7 @@ mod tests {
             (group(&[(4, "voter")], None), None),
         ];
         for (group, expected) in cases {
-            assert_eq!(missing(&group, &wish).as_deref(), expected);
+            assert_eq!(missing(&group, &change).as_deref(), expected);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     local::{
         cluster::{Cluster, Member},
         guard, lock,
-        process::Mark,
+        process::ProcessId,
     },
     output,
     progress::Progress,
@@ -67,7 +67,7 @@ async fn end_daemons(
     let mut ending = JoinSet::new();
     for member in members {
         let pid_file = cluster.pid_file(&member);
-        if let Some(mark) = Mark::load_alive(&pid_file)? {
+        if let Some(mark) = ProcessId::load_alive(&pid_file)? {
             ending.spawn(async move {
                 let killed = mark.end(DAEMON_TIMEOUT).await?;
                 anyhow::Ok((member.name, killed))

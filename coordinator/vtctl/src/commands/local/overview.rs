@@ -8,7 +8,7 @@ use crate::{
     local::{
         cluster::{Cluster, HOST, Member, MemberKind},
         guard,
-        process::Mark,
+        process::ProcessId,
     },
     output::{or_dash, table},
     views::replica_set::ReplicaSet,
@@ -113,7 +113,7 @@ impl Overview {
 }
 
 async fn process(cluster: &Cluster, member: &Member) -> anyhow::Result<Process> {
-    let mark = Mark::load_alive(&cluster.pid_file(member))?;
+    let mark = ProcessId::load_alive(&cluster.pid_file(member))?;
     let (grpc_or_router, tablet, mysqld) = match &member.kind {
         MemberKind::Coordinator { grpc, .. } => (*grpc, None, None),
         MemberKind::Agent {

@@ -20,7 +20,7 @@ use crate::{
     local::{
         cluster::{HOST, Member},
         lock,
-        process::Mark,
+        process::ProcessId,
     },
     output,
     progress::Progress,
@@ -43,7 +43,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     // One after the other, as on hosts: coordinators keep their majority, and applications a router.
     for member in cluster.members() {
         progress.step(&format!("restarting {}", member.name));
-        let Some(mark) = Mark::load_alive(&cluster.pid_file(&member))? else {
+        let Some(mark) = ProcessId::load_alive(&cluster.pid_file(&member))? else {
             continue;
         };
         if mark.end(DAEMON_TIMEOUT).await? {

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
 use super::{
-    make::{self, Arguments},
+    create::{self, Arguments},
     mysql,
     overview::Overview,
 };
@@ -22,7 +22,7 @@ use crate::{
     local::{
         cluster::{Cluster, HOST, Member, MemberKind},
         files, lock,
-        process::{self, Mark},
+        process::{self, ProcessId},
     },
     output,
     progress::Progress,
@@ -76,26 +76,26 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let dir = global.local_dir()?;
     let programs = Programs::find()?;
     let (no_wait, replica_sets) = (arguments.no_wait, arguments.replica_sets);
-    let count = make::coordinator_count(global)?;
+    let count = create::coordinator_count(global)?;
     let mut cluster = match Cluster::load(&dir)? {
         Some(cluster) => {
-            make::refuse_difference(&cluster.settings, &arguments, count)?;
+            create::refuse_difference(&cluster.settings, &arguments, count)?;
             mysql::check(&programs.agent, files::mysql_prefix(&cluster).as_deref())?;
             cluster
         }
         None => {
             mysql::check(&programs.agent, arguments.mysql_prefix()?.as_deref())?;
-            make::make(&dir, arguments, count)?
+            create::create(&dir, arguments, count)?
         }
     };
     let _lock = lock::take(&cluster)?;
-    make::grow(&mut cluster, replica_sets)?;
+    create::grow(&mut cluster, replica_sets)?;
     let mut progress = Progress::start(&format!("starting the cluster in {}", dir.display()));
-    make::refuse_taken_ports(&cluster).await?;
+    create::refuse_taken_ports(&cluster).await?;
     start(&cluster, &programs)?;
     let mut sets = Vec::new();
     if !no_wait {
-        super::seats::follow(&mut cluster, &programs, &mut progress).await?;
+        super::coordinators::follow(&mut cluster, &programs, &mut progress).await?;
         let limit = global.timeout_or(UP_TIMEOUT);
         sets = wait(&cluster, &mut progress, limit).await?;
     }
@@ -110,7 +110,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 pub fn start(cluster: &Cluster, programs: &Programs) -> anyhow::Result<()> {
     for member in cluster.members() {
         let pid_file = cluster.pid_file(&member);
-        if Mark::load_alive(&pid_file)?.is_some() {
+        if ProcessId::load_alive(&pid_file)?.is_some() {
             continue;
         }
         let program = match member.kind {
@@ -186,7 +186,7 @@ pub async fn sets(
 }
 
 fn refuse_ended(cluster: &Cluster, member: &Member) -> anyhow::Result<()> {
-    if Mark::load_alive(&cluster.pid_file(member))?.is_some() {
+    if ProcessId::load_alive(&cluster.pid_file(member))?.is_some() {
         return Ok(());
     }
     let log = cluster.log_file(member);

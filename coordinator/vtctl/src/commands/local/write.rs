@@ -41,7 +41,7 @@ pub struct Arguments {
 
 /// What all writers saw together.
 #[derive(Debug, Serialize)]
-struct Outcome {
+struct WriteSummary {
     acknowledged: usize,
     unknown: usize,
     refused: u64,
@@ -51,7 +51,7 @@ struct Outcome {
     errors: Vec<String>,
 }
 
-impl Outcome {
+impl WriteSummary {
     fn new(ledger: Ledger, lost: usize) -> Self {
         Self {
             acknowledged: ledger.acknowledged.len(),
@@ -116,8 +116,8 @@ pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     drop(progress);
     let missing = writer::missing(&login, keyspace, &ledger).await;
     let lost = missing.context("cannot read the acknowledged rows")?.len();
-    let outcome = Outcome::new(ledger, lost);
-    output::print(global.output, &outcome, Outcome::text)?;
+    let outcome = WriteSummary::new(ledger, lost);
+    output::print(global.output, &outcome, WriteSummary::text)?;
     if lost > 0 {
         let message = format!("{lost} acknowledged writes were lost");
         return Err(Failure::new(Kind::Failed, message)

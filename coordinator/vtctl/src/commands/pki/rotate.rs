@@ -24,7 +24,7 @@ To replace the CA:
   vtctl pki rotate finish    stops trusting the old CA; then copy each ca.pem again")]
 pub(super) struct Arguments {
     #[command(subcommand)]
-    step: Option<Step>,
+    step: Option<RotateCommand>,
     /// Only certificates of this role
     role: Option<Role>,
     /// Only the certificate with this name
@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum Step {
+enum RotateCommand {
     /// Start replacing the CA: the new CA signs certificates, and both are trusted
     Ca {
         /// The certificate of your own new CA, in PEM
@@ -52,7 +52,7 @@ enum Step {
 pub(super) fn run(arguments: Arguments, global: &Global, dir: &Path) -> anyhow::Result<()> {
     let pki = Pki::open(dir)?;
     match &arguments.step {
-        Some(Step::Ca { ca_cert, ca_key }) => {
+        Some(RotateCommand::Ca { ca_cert, ca_key }) => {
             pki.rotate_authority(&authority(ca_cert.as_deref(), ca_key.as_deref())?)?;
             next(
                 global,
@@ -60,7 +60,7 @@ pub(super) fn run(arguments: Arguments, global: &Global, dir: &Path) -> anyhow::
             );
             show(global, &pki)
         }
-        Some(Step::Finish) => {
+        Some(RotateCommand::Finish) => {
             pki.finish()?;
             next(global, "copy each ca.pem to its holder");
             show(global, &pki)

@@ -18,7 +18,7 @@ use vt_proto::{
 };
 use vt_store::{Store, StoreConfig};
 
-use super::{How, Outcome, plan, start};
+use super::{How, RestoreSummary, plan, start};
 use crate::{
     client::{dial, failure_of},
     commands::{
@@ -95,9 +95,9 @@ pub async fn run(it: Arguments, global: &Global) -> anyhow::Result<()> {
         topology::write(file, &bytes)?;
         return topology::verify(global, file);
     }
-    let (mut outcome, mut ids) = (Outcome::default(), Vec::new());
+    let (mut outcome, mut ids) = (RestoreSummary::default(), Vec::new());
     if it.dry_run {
-        return output::print(global.output, &outcome, Outcome::text);
+        return output::print(global.output, &outcome, RestoreSummary::text);
     }
     restore_topology(&bytes, &backup, global).await?;
     let sets = fetch(&mut global.client()?, None).await?.sets;

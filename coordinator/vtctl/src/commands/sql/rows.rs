@@ -10,7 +10,7 @@ const ROWS_MAX: usize = 100_000;
 
 /// The answer to one statement.
 #[derive(Debug, Serialize)]
-pub struct Outcome {
+pub struct StatementResult {
     pub statement: String,
     pub affected_rows: u64,
     pub last_insert_id: Option<u64>,
@@ -34,13 +34,16 @@ impl Serialize for Record {
 }
 
 /// Runs one statement; a procedure may answer with several results.
-pub async fn execute(connection: &mut Conn, statement: &str) -> anyhow::Result<Vec<Outcome>> {
+pub async fn execute(
+    connection: &mut Conn,
+    statement: &str,
+) -> anyhow::Result<Vec<StatementResult>> {
     let mut result = connection.query_iter(statement).await?;
     let mut outcomes = Vec::new();
     while !result.is_empty() || outcomes.is_empty() {
         let columns = result.columns();
         let columns = columns.as_deref().unwrap_or_default();
-        let mut outcome = Outcome {
+        let mut outcome = StatementResult {
             statement: statement.to_owned(),
             affected_rows: result.affected_rows(),
             last_insert_id: result.last_insert_id(),
@@ -121,7 +124,7 @@ fn hex(bytes: &[u8]) -> String {
     format!("0x{digits}")
 }
 
-impl Outcome {
+impl StatementResult {
     /// The rows as a table, or what was affected.
     pub fn text(&self) -> String {
         if self.columns.is_empty() {
@@ -193,7 +196,7 @@ mod tests {
             ("a".to_owned(), 1.into()),
             ("b".to_owned(), serde_json::Value::Null),
         ]);
-        let mut outcome = Outcome {
+        let mut outcome = StatementResult {
             statement: "SELECT".to_owned(),
             affected_rows: 2,
             last_insert_id: None,

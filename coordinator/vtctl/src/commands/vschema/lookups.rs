@@ -5,7 +5,7 @@ use vt_planner::sharding::{CheckedTable, Column, LookupCheck};
 use vt_vschema::{CompiledKeyspace, Keyspace};
 
 use self::{report::Report, scan::Scan};
-use super::tables::{Reader, name};
+use super::tables::{TableReader, name};
 use crate::{
     client::Client,
     failure::{Failure, Kind},
@@ -51,7 +51,7 @@ struct Layout {
 impl Layout {
     async fn read(
         client: &mut Client,
-        reader: &mut Reader,
+        reader: &mut TableReader,
         keyspace: &str,
     ) -> anyhow::Result<Self> {
         let (shards, prefix) = (
@@ -78,7 +78,7 @@ impl Layout {
     }
 
     async fn table(&self, login: &Login, table: &str) -> anyhow::Result<CheckedTable> {
-        let mut reader = Reader::open(login, &self.keyspace).await?;
+        let mut reader = TableReader::open(login, &self.keyspace).await?;
         let columns = reader
             .rows(&format!("SHOW FULL COLUMNS FROM {}", name(table)))
             .await?;
@@ -121,7 +121,10 @@ impl Layout {
 pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     let keyspace = arguments.keyspace.name()?;
     let login = login::login(&arguments.login, arguments.router.as_deref(), global)?;
-    let (mut client, mut reader) = (global.client()?, Reader::open(&login, &keyspace).await?);
+    let (mut client, mut reader) = (
+        global.client()?,
+        TableReader::open(&login, &keyspace).await?,
+    );
     let layout = Layout::read(&mut client, &mut reader, &keyspace).await?;
     let (vschema, mut reports) = (layout.compile()?, Vec::new());
     for (owner, entry) in vschema.tables() {

@@ -21,7 +21,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Fields = Vec<Option<Vec<u8>>>;
 
-pub(super) struct Reader {
+pub(super) struct TableReader {
     session: Conn,
 }
 
@@ -34,7 +34,7 @@ pub(super) fn name(name: &str) -> String {
 }
 
 pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
-    let mut reader = Reader::open(login, keyspace).await?;
+    let mut reader = TableReader::open(login, keyspace).await?;
     let mut schema = Schema {
         keyspace: keyspace.to_owned(),
         ..Schema::default()
@@ -91,7 +91,7 @@ pub async fn read(login: &Login, keyspace: &str) -> anyhow::Result<Schema> {
     Ok(schema)
 }
 
-impl Reader {
+impl TableReader {
     pub async fn open(login: &Login, keyspace: &str) -> anyhow::Result<Self> {
         let session = connect(login, keyspace, CONNECT_TIMEOUT).await?;
         Ok(Self { session })

@@ -1,6 +1,6 @@
 //! Formats the explanation of `vtctl why` as text, in short paragraphs with one topic each.
 
-use super::{Change, Outcome, Step, Why};
+use super::{Change, ChangeOutcome, TimedEvent, Why};
 use crate::output::{duration_text, or_dash, table};
 
 /// What somebody saw is cut to so many characters: sets of transactions are long. JSON has it whole.
@@ -59,10 +59,12 @@ impl Change {
             (None, None) => String::new(),
         };
         let outcome = match self.outcome {
-            Outcome::Open => format!("open after {}", duration_text(self.total_ms)),
-            Outcome::TakenBack => format!("rolled back after {}", duration_text(self.total_ms)),
-            Outcome::Overtaken => "superseded by another change".to_owned(),
-            Outcome::UnderWay => "in progress".to_owned(),
+            ChangeOutcome::Open => format!("open after {}", duration_text(self.total_ms)),
+            ChangeOutcome::TakenBack => {
+                format!("rolled back after {}", duration_text(self.total_ms))
+            }
+            ChangeOutcome::Overtaken => "superseded by another change".to_owned(),
+            ChangeOutcome::UnderWay => "in progress".to_owned(),
         };
         let because = &self.because;
         format!("{}{epoch}{way}: {outcome}\n  {because}", self.kind)
@@ -94,7 +96,8 @@ impl Change {
             ]
         });
         let measured: u64 = self.phases.iter().map(|phase| phase.ms).sum();
-        let rest = (self.outcome == Outcome::Open).then(|| self.total_ms.checked_sub(measured));
+        let rest =
+            (self.outcome == ChangeOutcome::Open).then(|| self.total_ms.checked_sub(measured));
         let rest = rest.flatten().map(|rest| {
             let what = "Raft commits and other unmeasured time";
             ["  other".to_owned(), duration_text(rest), what.to_owned()]
@@ -111,8 +114,8 @@ impl Change {
     }
 }
 
-fn steps(steps: &[Step]) -> String {
-    let line = |step: &Step| {
+fn steps(steps: &[TimedEvent]) -> String {
+    let line = |step: &TimedEvent| {
         let after = duration_text(step.after_ms);
         format!(
             "  {}  +{after:8} {}: {}",

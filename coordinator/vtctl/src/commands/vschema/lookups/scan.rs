@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use vt_planner::sharding::{CheckedRow, Fault, LookupCheck, Refusal, Side};
 
-use super::{Layout, Reader, report::Report};
+use super::{Layout, TableReader, report::Report};
 use crate::{
     client::Client,
     failure::{Failure, Kind},
@@ -27,7 +27,7 @@ pub(super) struct Scan<'a> {
     pub check: LookupCheck,
     pub layout: &'a Layout,
     pub client: &'a mut Client,
-    pub reader: &'a mut Reader,
+    pub reader: &'a mut TableReader,
     pub repairs: bool,
     pub report: Report,
 }

@@ -11,7 +11,7 @@ use crate::{
     local::{
         cluster::{Cluster, HOST, MemberKind, Settings},
         files, guard, ports,
-        process::Mark,
+        process::ProcessId,
     },
 };
 
@@ -135,7 +135,7 @@ pub fn refuse_difference(
 }
 
 /// Writes the files of a new cluster.
-pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Result<Cluster> {
+pub fn create(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Result<Cluster> {
     let occupied = fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     if occupied || dir.is_file() {
         return Err(Failure::new(
@@ -157,7 +157,7 @@ pub fn make(dir: &Path, arguments: Arguments, count: Option<u16>) -> anyhow::Res
             cell: arguments.cell.unwrap_or_else(|| "zone1".to_owned()),
             mysql_prefix,
             tls: !arguments.plaintext,
-            seats: Vec::new(),
+            changed_group: Vec::new(),
         },
     };
     cluster.check()?;
@@ -181,14 +181,14 @@ pub fn grow(cluster: &mut Cluster, replica_sets: Option<u16>) -> anyhow::Result<
     };
     cluster.settings.replica_sets = count;
     cluster.check()?;
-    files::write_seats(cluster)
+    files::write_coordinators(cluster)
 }
 
 /// The ports of what is about to start; those of what runs already are rightly taken.
 pub async fn refuse_taken_ports(cluster: &Cluster) -> anyhow::Result<()> {
     let mut needed = Vec::new();
     for member in cluster.members() {
-        if Mark::load_alive(&cluster.pid_file(&member))?.is_none() {
+        if ProcessId::load_alive(&cluster.pid_file(&member))?.is_none() {
             needed.extend(member.kind.ports());
         }
         if let MemberKind::Agent { mysqld, .. } = member.kind
@@ -300,7 +300,7 @@ mod tests {
             plaintext: false,
             no_wait: false,
         };
-        assert!(make(dir.path(), arguments, None).is_err());
+        assert!(create(dir.path(), arguments, None).is_err());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

@@ -8,9 +8,9 @@ use crate::{
     client::Client,
     commands::coordinator::group,
     local::{
-        cluster::{Cluster, HOST, Seat},
+        cluster::{Cluster, HOST, LocalCoordinator},
         files, ports,
-        process::Mark,
+        process::ProcessId,
     },
     progress::Progress,
     views::coordinator::Group,
@@ -38,36 +38,38 @@ pub async fn follow(
         let Ok(group) = group(&mut client, false).await else {
             return Ok(());
         };
-        let running = |seat: Seat| {
-            Mark::load_alive(&cluster.pid_file(&seat.member()))
+        let running = |coordinator: LocalCoordinator| {
+            ProcessId::load_alive(&cluster.pid_file(&coordinator.member()))
                 .ok()
                 .flatten()
         };
         let is_free = |port| ports::taken([port]).is_empty();
-        let (before, seats) = (
-            cluster.seats(),
-            wished(
+        let (before, local) = (
+            cluster.local_coordinators(),
+            wanted(
                 &group,
-                &cluster.seats(),
+                &cluster.local_coordinators(),
                 |it| running(it).is_some(),
                 is_free,
             ),
         );
-        if seats != before && !seats.is_empty() {
+        if local != before && !local.is_empty() {
             for gone in before
                 .into_iter()
-                .filter(|it| !seats.contains(it))
+                .filter(|it| !local.contains(it))
                 .filter_map(running)
             {
                 gone.end(END_TIMEOUT).await?;
             }
-            cluster.settings.seats = seats;
-            files::write_seats(cluster)?;
+            cluster.settings.changed_group = local;
+            files::write_coordinators(cluster)?;
             start(cluster, programs)?;
         }
-        let part = |seat: Seat| Some(group.member(seat.id.into())?.part.as_str());
+        let part = |coordinator: LocalCoordinator| {
+            Some(group.member(coordinator.id.into())?.part.as_str())
+        };
         if cluster
-            .seats()
+            .local_coordinators()
             .into_iter()
             .all(|it| part(it) == Some("voter"))
             || Instant::now() > deadline
@@ -80,30 +82,30 @@ pub async fn follow(
 }
 
 /// The members that this cluster runs. One that somebody runs by hand, or that is on another host, is none of them.
-fn wished(
+fn wanted(
     group: &Group,
-    seats: &[Seat],
-    runs: impl Fn(Seat) -> bool,
+    local: &[LocalCoordinator],
+    runs: impl Fn(LocalCoordinator) -> bool,
     is_free: impl Fn(u16) -> bool,
-) -> Vec<Seat> {
+) -> Vec<LocalCoordinator> {
     let is_leaving = |part: &str| part == "leaving";
     let members = group.members.iter().filter_map(|member| {
         let (host, port) = member.address.rsplit_once(':')?;
-        let seat = Seat {
+        let coordinator = LocalCoordinator {
             id: member.id.try_into().ok()?,
             port: port.parse().ok()?,
         };
         // The group takes its address from a member whose successor has it.
         let is_reused = host != HOST;
-        let is_ours = match seats.iter().find(|it| it.id == seat.id) {
+        let is_ours = match local.iter().find(|it| it.id == coordinator.id) {
             // Its vote may be needed until the new member has one.
             Some(own) if is_leaving(&member.part) => {
                 return (runs(*own) && !is_reused).then_some(*own);
             }
             Some(own) => return Some(*own),
-            None => seats.iter().any(|it| it.port == seat.port) || is_free(seat.port),
+            None => local.iter().any(|it| it.port == coordinator.port) || is_free(coordinator.port),
         };
-        (host == HOST && is_ours && !is_leaving(&member.part)).then_some(seat)
+        (host == HOST && is_ours && !is_leaving(&member.part)).then_some(coordinator)
     });
     members.collect()
 }
@@ -114,8 +116,8 @@ mod tests {
     use crate::views::coordinator::Member;
 
     #[test]
-    fn seats_follow_the_group() {
-        let seats = [1, 2].map(|id| Seat { id, port: 10 * id });
+    fn local_coordinators_follow_the_group() {
+        let local = [1, 2].map(|id| LocalCoordinator { id, port: 10 * id });
         for (others, is_running, expected) in [
             (&[(2, "127.0.0.1:20", "voter")][..], false, &[1, 2][..]),
             (&[], true, &[1]),
@@ -164,9 +166,9 @@ mod tests {
                 members,
                 ..Group::default()
             };
-            let seats = wished(&group, &seats, |_| is_running, |port| port == 40);
+            let local = wanted(&group, &local, |_| is_running, |port| port == 40);
             assert_eq!(
-                Vec::from_iter(seats.iter().map(|it| it.id)),
+                Vec::from_iter(local.iter().map(|it| it.id)),
                 expected,
                 "{others:?}"
             );
