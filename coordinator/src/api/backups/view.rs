@@ -76,10 +76,7 @@ pub fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
         until_ms: from_ms.and(stock.until_ms.max(fresh_ms)),
         verified_ms: proven.and_then(|it| it.verified_ms),
         restore_ms: proven.and_then(|it| Some(it.proof.as_ref()?.took_ms)),
-        alarms: backup::alarms(scene, stock)
-            .into_iter()
-            .map(Into::into)
-            .collect(),
+        alarms: backup::alarms(scene, stock),
         waits_for: backup::waits_for(scene),
         next_backup_ms: backup::next_ms(&scene.policy.rules, scene.now.unix_ms),
     }
