@@ -50,6 +50,7 @@ const PURE: &[(&str, &[&str])] = &[
         &[
             "crc32fast",
             "prost",
+            "serde",
             "sha2",
             "thiserror",
             "tonic",
