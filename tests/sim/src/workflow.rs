@@ -3,8 +3,9 @@
 //! Production code decides: the coordinator's steps, the operator's requests, the orders, what routers hold, what a new
 //! session of the engine does first, and the RENAME TABLE. The server, the engine's statements and the routers are
 //! models. A replica set is one server that keeps every acknowledged commit; [`crate::failover`] tests that it does.
+//! `world` runs the kinds that copy within one server, and `moves` those that copy to another replica set.
 //!
-//! Nine properties are checked, and a violation begins with its number:
+//! Ten properties are checked, and a violation begins with its number:
 //!
 //! 1. After each commit of the engine, a copied row equals its original, unless the log has a later change of it.
 //! 2. The tables in use have every acknowledged write once, in the right shard.
@@ -15,14 +16,37 @@
 //! 7. A cancelled workflow leaves the schemas as they were before, whichever step it had reached.
 //! 8. The saved position names only transactions that the server has kept.
 //! 9. The workflow ends once the faults have ended.
+//! 10. The records have the old shards or the new ones, and the keyspace's other shards stay as they are.
 
 mod checks;
 mod coordinator;
 mod engine;
+mod faults;
+mod moves;
 mod server;
 mod world;
 
 use crate::stories::{Outcome, Story, Telling};
+
+/// The workflow of a run, and the keyspace that it finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// An unsharded keyspace gets two shards.
+    Sharding,
+    Alter,
+    AlterOnTwoSets,
+    /// Two shards become three.
+    Resharding,
+    /// One of two shards is divided.
+    Split,
+    /// Two of four shards become one.
+    Merge,
+    /// One of two shards moves.
+    MoveByCopy,
+    /// An unsharded keyspace moves to an empty replica set.
+    MoveByClone,
+    MoveTables,
+}
 
 /// A rule that the models break on purpose, to show that a check notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +58,26 @@ pub enum Sabotage {
     KeepsControlSchema,
     KeepsLock,
     LosesLoggedTransaction,
+    ReadsFirstShardOnly,
+    /// The giver of a move reports its position without closing its copy.
+    StaysOpen,
+    /// The giver opens its copy again when it has heard nothing for a second.
+    ReopensByItself,
+    /// The giver does not open its copy after an attempt that was given up.
+    StaysClosed,
+    /// The taker reports a position of its own that is from before the last changes.
+    ReportsEarlyOpening,
+    /// The least advanced clone becomes primary.
+    ElectsAnyClone,
+    /// The old primary reports a commit that still waits for its replicas.
+    ReportsUnacknowledged,
 }
 
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
+    /// None: the seed chooses a schema change or a first sharding.
+    pub scenario: Option<Scenario>,
     pub sabotage: Option<Sabotage>,
     telling: Telling,
 }
@@ -57,8 +96,16 @@ impl Plan {
     pub fn of(seed: u64) -> Self {
         Self {
             seed,
+            scenario: None,
             sabotage: None,
             telling: Telling::default(),
+        }
+    }
+
+    pub fn running(self, scenario: Scenario) -> Self {
+        Self {
+            scenario: Some(scenario),
+            ..self
         }
     }
 
@@ -78,6 +125,10 @@ impl Story for Plan {
     }
 
     fn run(&self) -> Outcome<Seen> {
-        world::run(self)
+        use Scenario::{MoveByClone, MoveByCopy, MoveTables};
+        match self.scenario {
+            Some(scenario @ (MoveByCopy | MoveByClone | MoveTables)) => moves::run(self, scenario),
+            _ => world::run(self),
+        }
     }
 }

@@ -16,13 +16,19 @@ use vt_coordinator_core::{
     workflow::{self, Situation},
 };
 use vt_proto::{
-    epoch::{Epoch, Revision},
+    epoch::{Epoch, Generation, Revision},
+    gtid::GtidSet,
     ids::{KeyspaceName, ReplicaSetName},
-    report::Report,
+    report::{GtidPosition, MysqldState, Replication, Report, ThreadState},
     topology::{Durability, Phase as SetPhase, ReplicaSet},
-    wire::{WorkflowAction, WorkflowOrder, WorkflowReport, WorkflowReports},
-    workflow::{Kind, Pace, Sharding, Workflow},
+    wire::{self, MoveMethod, WorkflowAction, WorkflowOrder, WorkflowReport, WorkflowReports},
+    workflow::{Kind, Pace, Workflow},
 };
+
+use super::Scenario;
+
+/// Of each replica set.
+pub const TABLETS: usize = 3;
 
 pub struct Coordinator {
     pub state: State,
@@ -34,13 +40,6 @@ pub struct Coordinator {
     requests: u64,
 }
 
-/// What a router knows of the keyspace.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Routing {
-    pub is_switched_to_shards: bool,
-    pub holds: bool,
-}
-
 fn at(now_ms: u64) -> Now {
     Now {
         monotonic_ms: now_ms,
@@ -48,10 +47,66 @@ fn at(now_ms: u64) -> Now {
     }
 }
 
+fn position(executed: &GtidSet) -> GtidPosition {
+    GtidPosition {
+        executed: executed.clone(),
+        received: executed.clone(),
+    }
+}
+
+/// The request that starts the scenario's workflow. It passes through the conversions of the wire, as a real one does.
+fn requested(scenario: Scenario) -> Kind {
+    use wire::workflow::Kind::{AlterTable, MoveShards, ShardKeyspace};
+    let sharding = |shards, vschema| wire::ShardKeyspace {
+        shards,
+        vschema,
+        ..Default::default()
+    };
+    let split = |shards| wire::ShardKeyspace {
+        is_split: true,
+        shards_before: vec!["-80".to_owned()],
+        ..sharding(shards, Vec::new())
+    };
+    let moved = |range: &str, method: MoveMethod| wire::MoveShards {
+        ranges: vec![range.to_owned()],
+        from: "set-0".to_owned(),
+        to: "set-1".to_owned(),
+        method: method.into(),
+        ..Default::default()
+    };
+    let sharded = wire::VschemaPart {
+        table: BESIDES.to_owned(),
+        spec_json: r#"{"sharded":true}"#.to_owned(),
+    };
+    let kind = match scenario {
+        Scenario::Alter | Scenario::AlterOnTwoSets => AlterTable(wire::AlterTable {
+            table: String::new(),
+            statement: "ALTER TABLE t FORCE".to_owned(),
+        }),
+        Scenario::Sharding => ShardKeyspace(sharding(2, vec![sharded])),
+        Scenario::Resharding => ShardKeyspace(sharding(3, Vec::new())),
+        Scenario::Split => ShardKeyspace(split(2)),
+        Scenario::Merge => ShardKeyspace(split(1)),
+        Scenario::MoveByCopy => MoveShards(moved("-80", MoveMethod::Copy)),
+        Scenario::MoveByClone => MoveShards(moved("-", MoveMethod::Clone)),
+        Scenario::MoveTables => MoveShards(wire::MoveShards {
+            to_keyspace: "stock".to_owned(),
+            tables: vec!["t".to_owned()],
+            ..moved("-", MoveMethod::Copy)
+        }),
+    };
+    let record = wire::Workflow {
+        keyspace: "shop".to_owned(),
+        kind: Some(kind),
+        ..Default::default()
+    };
+    Workflow::try_from(record).expect("a valid request").kind
+}
+
 impl Coordinator {
-    /// With a workflow that has just started. A sharding has one replica set.
-    pub fn new(sets: usize, is_sharding: bool) -> Self {
-        let names = (0..sets).map(|it| format!("set-{it}").parse().expect("a valid name"));
+    /// With two replica sets, whose primaries have `executed`, and a workflow that has just started.
+    pub fn new(scenario: Scenario, executed: &[GtidSet; 2]) -> Self {
+        let names = (0..2).map(|it| format!("set-{it}").parse().expect("a valid name"));
         let mut own = Self {
             state: State {
                 format: format::NEWEST,
@@ -63,61 +118,47 @@ impl Coordinator {
             proposals: VecDeque::new(),
             requests: 0,
         };
-        for set in 0..sets {
-            let value = ReplicaSet::forming(
-                own.sets[set].clone(),
-                Durability::SemiSync {
-                    acks: 1,
-                    cross_cell: false,
-                },
-            );
-            own.state.replica_sets.insert(
-                value.name.clone(),
-                Versioned {
-                    value,
-                    revision: Revision(1),
-                },
-            );
-            own.set_primary(set, Some(1));
+        for (set, executed) in executed.iter().enumerate() {
+            own.add_replica_set(set);
+            own.hear(set, 1, Vec::new(), Some(executed), 0);
         }
-        let (state, keyspace) = (&own.state, &own.keyspace);
-        let created = match sets {
-            1 => intent::create_keyspace(state, keyspace, None, "create", at(0)),
-            _ => intent::create_sharded_keyspace(
-                state,
-                keyspace,
-                sets as u32,
-                &own.sets,
-                "create",
-                at(0),
-            ),
+        let (state, keyspace, sets) = (&own.state, &own.keyspace, &own.sets);
+        let sharded = |shards, sets| {
+            intent::create_sharded_keyspace(state, keyspace, shards, sets, "create", at(0))
+        };
+        let created = match scenario {
+            Scenario::AlterOnTwoSets => sharded(2, sets),
+            Scenario::Resharding | Scenario::Split | Scenario::MoveByCopy => sharded(2, &sets[..1]),
+            Scenario::Merge => sharded(4, &sets[..1]),
+            _ => intent::create_keyspace(state, keyspace, sets.first(), "create", at(0)),
         };
         own.commit(&created.expect("a new keyspace"));
-        let kind = match is_sharding {
-            true => Kind::ShardKeyspace(Sharding {
-                shards: 2,
-                vschema: vec![(BESIDES.to_owned(), r#"{"sharded":true}"#.to_owned())],
-                ..Sharding::default()
-            }),
-            false => Kind::AlterTable {
-                table: String::new(),
-                statement: "ALTER TABLE t FORCE".to_owned(),
-            },
-        };
-        let draft =
-            workflows::draft(&own.state, &own.keyspace, kind, at(0)).expect("a valid workflow");
-        let event = workflow::event(
-            &draft,
-            at(0),
-            vt_proto::audit::EventKind::WorkflowStarted,
-            "was started",
-        );
-        own.commit(&Command::new(
-            "start".to_owned(),
-            workflow::changes(&own.state, draft),
-            vec![event],
-        ));
+        if scenario == Scenario::MoveTables {
+            let (name, set) = ("stock".parse().expect("a valid name"), own.sets.last());
+            let created = intent::create_keyspace(&own.state, &name, set, "target", at(0));
+            own.commit(&created.expect("a new keyspace"));
+        }
+        let started = workflows::draft(&own.state, &own.keyspace, requested(scenario), at(0))
+            .and_then(|it| workflows::start(&own.state, &own.health, it, "start", at(0)));
+        own.commit(&started.expect("a valid workflow"));
         own
+    }
+
+    fn add_replica_set(&mut self, set: usize) {
+        let durability = Durability::SemiSync {
+            acks: 1,
+            cross_cell: false,
+        };
+        let value = ReplicaSet::forming(self.sets[set].clone(), durability);
+        let revision = Revision(1);
+        let sets = &mut self.state.replica_sets;
+        sets.insert(value.name.clone(), Versioned { value, revision });
+        for number in 0..TABLETS {
+            let value = self.primary(set, number as u64).tablet;
+            let tablets = &mut self.state.tablets;
+            tablets.insert(value.alias.clone(), Versioned { value, revision });
+        }
+        self.set_primary(set, Some(1));
     }
 
     /// A command that another one has overtaken is refused, and changes nothing.
@@ -138,7 +179,7 @@ impl Coordinator {
 
     fn primary(&self, set: usize, epoch: u64) -> Report {
         let mut report = crate::report::first_report("main");
-        report.tablet.alias = format!("zone1-{}", 100 * (set + 1) + epoch as usize % 3)
+        report.tablet.alias = format!("zone1-{}", 100 * (set + 1) + epoch as usize % TABLETS)
             .parse()
             .expect("a valid alias");
         report.tablet.replica_set = self.sets[set].clone();
@@ -149,18 +190,17 @@ impl Coordinator {
     /// The outcome of a failover, or with None its start.
     pub fn set_primary(&mut self, set: usize, epoch: Option<u64>) {
         let primary = epoch.map(|it| self.primary(set, it).tablet.alias);
-        let record = &mut self
-            .state
-            .replica_sets
-            .get_mut(&self.sets[set])
-            .expect("a known set")
-            .value;
-        record.phase = if epoch.is_some() {
-            SetPhase::Stable
-        } else {
-            SetPhase::Establishing
-        };
-        (record.epoch, record.primary) = (epoch.map_or(record.epoch, Epoch), primary);
+        let record = self.state.replica_sets.get_mut(&self.sets[set]);
+        let Versioned { value, revision } = record.expect("a known set");
+        // It counts as a commit, so a proposal that has read the record before is refused.
+        self.state.applied += 1;
+        *revision = Revision(self.state.applied);
+        value.phase = epoch.map_or(SetPhase::Forming, |_| SetPhase::Stable);
+        (value.epoch, value.primary) = (epoch.map_or(value.epoch, Epoch), primary);
+    }
+
+    pub fn epoch(&self, set: usize) -> u64 {
+        self.state.replica_sets[&self.sets[set]].value.epoch.0
     }
 
     /// A new leader has heard nobody.
@@ -168,12 +208,51 @@ impl Coordinator {
         self.health.restart(at(now_ms));
     }
 
-    pub fn hear(&mut self, set: usize, epoch: u64, reports: Vec<WorkflowReport>, now_ms: u64) {
+    pub fn hear(
+        &mut self,
+        set: usize,
+        epoch: u64,
+        reports: Vec<WorkflowReport>,
+        executed: Option<&GtidSet>,
+        now_ms: u64,
+    ) {
         let mut report = self.primary(set, epoch);
+        report.gtid = executed.map(position);
         report.workflows = Some(Box::new(WorkflowReports {
             shards: Vec::new(),
             reports,
         }));
+        self.health.report(at(now_ms), report);
+    }
+
+    /// The report of a tablet that clones the first replica set. `generation` is that of the last order that it has.
+    pub fn hear_clone(
+        &mut self,
+        number: usize,
+        generation: u64,
+        executed: &GtidSet,
+        is_replicating: bool,
+        now_ms: u64,
+    ) {
+        let mut report = self.primary(1, number as u64);
+        (report.promised, report.serving) = (Epoch(1), None);
+        (report.generation, report.mysqld) = (Generation(generation), MysqldState::Running);
+        report.gtid = Some(position(executed));
+        report.replication = Some(Replication {
+            source: report.tablet.mysql.clone(),
+            io: if is_replicating {
+                ThreadState::On
+            } else {
+                ThreadState::Off
+            },
+            sql: ThreadState::On,
+            heartbeat_age_ms: None,
+            lag_ms: Some(0),
+            error: None,
+            source_uuid: None,
+            stuck: false,
+            applier_error: None,
+        });
         self.health.report(at(now_ms), report);
     }
 
@@ -184,13 +263,24 @@ impl Coordinator {
             .pop()
     }
 
-    pub fn routing(&self) -> Routing {
-        Routing {
-            is_switched_to_shards: self.state.shards_in(&self.keyspace).count() > self.sets.len(),
-            holds: workflow::routes(&self.state, &self.keyspace)
-                .iter()
-                .any(|it| it.holds),
-        }
+    /// Of the keyspace's shards.
+    pub fn schemas(&self) -> Vec<String> {
+        let shards = self.state.shards_in(&self.keyspace);
+        shards.map(|it| it.value.schema_name()).collect()
+    }
+
+    /// Whether routers are told to hold the statements for the workflow's tables.
+    pub fn holds(&self) -> bool {
+        let routes = workflow::routes(&self.state, &self.keyspace);
+        routes.iter().any(|it| it.holds || it.holds_moving)
+    }
+
+    /// The replica set to which routers are told to send the statements for the table of the first shard.
+    pub fn home(&self) -> usize {
+        let rules = workflow::routing_rules(&self.state, &self.keyspace);
+        let first = self.state.shards_in(&self.keyspace).next();
+        let has_left = first.is_some_and(|it| it.value.replica_set == self.sets[1]);
+        usize::from(has_left || rules.is_some_and(|it| it.contains("stock.t")))
     }
 
     fn request_id(&mut self) -> String {

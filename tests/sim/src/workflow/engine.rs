@@ -88,7 +88,10 @@ impl Engine {
             Statement::Save(state) => server.state = Some(state),
             Statement::ReadLog(with_chunk) => self.read_log(server, with_chunk),
             Statement::ChooseShards => {
-                let ((sources, targets), own) = (server.direction(), &mut self.transaction);
+                let ((mut sources, targets), own) = (server.direction(), &mut self.transaction);
+                if self.sabotage == Some(Sabotage::ReadsFirstShardOnly) {
+                    sources.truncate(1);
+                }
                 let shard = |key: &Key| {
                     Some((*key, shard_of(&server.find(&sources, *key)?, targets.len())))
                 };

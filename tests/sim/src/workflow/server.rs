@@ -57,8 +57,14 @@ pub fn shard_of(row: &Row, shards: usize) -> usize {
 
 impl Server {
     pub fn new(places: Places, rows: Rows) -> Self {
+        let homes = places.old_homes.iter().enumerate();
+        let schemas = homes.map(|(shard, schema)| {
+            let mut own = rows.clone();
+            own.retain(|_, row| shard_of(row, places.old_homes.len()) == shard);
+            (schema.clone(), Some(own))
+        });
         Self {
-            schemas: BTreeMap::from([(places.old_homes[0].clone(), Some(rows.clone()))]),
+            schemas: schemas.collect(),
             places,
             state: None,
             log: Vec::new(),
@@ -152,8 +158,9 @@ impl Server {
 
     /// Runs the engine's own statement for a switch.
     pub fn rename(&mut self) {
-        let tables = vec![vec![TABLE.to_owned()]; self.places.new_homes.len()];
-        let sql = self.places.switch(self.side(), &tables, &tables);
+        let tables = |homes: &[String]| vec![vec![TABLE.to_owned()]; homes.len()];
+        let (old, new) = (&self.places.old_homes, &self.places.new_homes);
+        let sql = self.places.switch(self.side(), &tables(old), &tables(new));
         let schemas = Vec::from_iter(sql.split('`').skip(1).step_by(4));
         for pair in schemas.chunks(2) {
             let table = self.schemas.get_mut(pair[0]).and_then(Option::take);

@@ -1,34 +1,22 @@
 //! The main loop: primaries with their engines, routers with their writers, an operator, and faults.
 
-use std::collections::BTreeMap;
-
-use vt_proto::{
-    wire::WorkflowAction as Action,
-    workflow::{Phase, Workflow},
-};
+use vt_proto::workflow::Workflow;
 use vt_workflow::Places;
 
-use super::coordinator::{Coordinator, Routing};
+use super::coordinator::Coordinator;
 use super::engine::Engine;
+use super::faults::{
+    FAULTS_END_MS, Fault, HOLD_MS_MAX, LIVENESS_MS, ROUTERS, Schedule, TICK_MS, request,
+};
 use super::server::{KEYS, Key, Row, Rows, Server, Write};
-use super::{Plan, Sabotage, Seen, checks};
+use super::{Plan, Sabotage, Scenario, Seen, checks};
 use crate::{check::Violation, random::Random, stories::Outcome};
 
-const TICK_MS: u64 = 25;
-const FAULTS_END_MS: u64 = 20_000;
-const LIVENESS_MS: u64 = 120_000;
-const HOLD_MS_MAX: u64 = 10_000;
-const ROUTERS: usize = 2;
-
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    KillEngine,
-    KillPrimary,
-    /// The agent goes on with its last order, and hears and says nothing.
-    CutOffAgent,
-    LoseLeader,
-    FreezeRouter,
-    OpenTransaction,
+/// What a router knows of the keyspace.
+#[derive(Clone, Copy, Debug, Default)]
+struct Routing {
+    is_switched_to_shards: bool,
+    holds: bool,
 }
 
 struct Primary {
@@ -55,9 +43,9 @@ struct World<'a> {
     leaderless_until_ms: u64,
     /// When a writer last could write, or a fault last explained that it could not.
     free_at_ms: u64,
-    /// The faults that happen when a lock is next held, and the others by their times.
-    faults_at_lock: Vec<(Fault, u64)>,
-    faults: BTreeMap<u64, (Fault, u64)>,
+    faults: Schedule,
+    /// The schemas of the keyspace's shards at the start.
+    first_schemas: Vec<String>,
     outcome: Outcome<Seen>,
 }
 
@@ -81,8 +69,11 @@ pub(super) fn run(plan: &Plan) -> Outcome<Seen> {
 impl<'a> World<'a> {
     fn new(plan: &'a Plan) -> Self {
         let mut random = Random::new(plan.seed);
-        let (sets, is_sharding) = *random.pick(&[(1, true), (1, true), (1, false), (2, false)]);
-        let coordinator = Coordinator::new(sets, is_sharding);
+        use Scenario::{Alter, AlterOnTwoSets, Sharding};
+        let drawn = *random.pick(&[Sharding, Sharding, Alter, AlterOnTwoSets]);
+        let scenario = plan.scenario.unwrap_or(drawn);
+        let coordinator = Coordinator::new(scenario, &Default::default());
+        let sets = if scenario == AlterOnTwoSets { 2 } else { 1 };
         let row = |key: Key| {
             (
                 key,
@@ -109,48 +100,23 @@ impl<'a> World<'a> {
             down_until_ms: None,
             cut_off_until_ms: 0,
         };
-        let mut world = Self {
+        let run = random.fork("run");
+        let faults = Schedule::draw(plan, &mut random);
+        Self {
             plan,
             now_ms: 0,
             primaries: (0..sets).map(primary).collect(),
+            first_schemas: coordinator.schemas(),
             coordinator,
             routers: Default::default(),
             leaderless_until_ms: 0,
             free_at_ms: 0,
-            faults_at_lock: Vec::new(),
-            faults: BTreeMap::new(),
-            outcome: Outcome::default(),
-            random: random.fork("run"),
-        };
-        world.schedule(&mut random);
-        world
-    }
-
-    fn schedule(&mut self, random: &mut Random) {
-        use Fault::*;
-        self.outcome.faults = random.between(0, 12) as usize;
-        for number in 0..self.outcome.faults {
-            let kinds = [
-                KillEngine,
-                KillPrimary,
-                CutOffAgent,
-                LoseLeader,
-                FreezeRouter,
-                OpenTransaction,
-            ];
-            let fault = (*random.pick(&kinds), random.between(100, 5_000));
-            let (at_ms, waits_for_lock) = (random.between(0, FAULTS_END_MS), random.chance(30));
-            match self
-                .plan
-                .telling
-                .only_faults
-                .as_ref()
-                .is_none_or(|it| it.contains(&number))
-            {
-                true if waits_for_lock => self.faults_at_lock.push(fault),
-                true => drop(self.faults.insert(at_ms, fault)),
-                false => {}
-            }
+            outcome: Outcome {
+                faults: faults.count,
+                ..Outcome::default()
+            },
+            faults,
+            random: run,
         }
     }
 
@@ -171,7 +137,7 @@ impl<'a> World<'a> {
         }
         self.inject();
         if self.now_ms >= self.leaderless_until_ms {
-            self.lead();
+            self.lead()?;
         }
         for set in 0..self.primaries.len() {
             self.run_primary(set)?;
@@ -191,21 +157,9 @@ impl<'a> World<'a> {
 
     fn inject(&mut self) {
         let locked = self.primaries.iter().position(|it| it.server.is_locked);
-        let (set, (fault, length_ms)) = if let Some(due) = self
-            .faults
-            .first_entry()
-            .filter(|it| *it.key() <= self.now_ms)
-        {
-            (
-                self.random.between(0, self.primaries.len() as u64 - 1) as usize,
-                due.remove(),
-            )
-        } else if let Some(set) =
-            locked.filter(|_| self.now_ms < FAULTS_END_MS && self.random.chance(20))
-            && let Some(fault) = self.faults_at_lock.pop()
-        {
-            (set, fault)
-        } else {
+        let (sets, random) = (self.primaries.len(), &mut self.random);
+        let Some((set, (fault, length_ms))) = self.faults.due(self.now_ms, sets, locked, random)
+        else {
             return;
         };
         self.outcome.seen.faults_under_lock += usize::from(locked.is_some());
@@ -239,9 +193,9 @@ impl<'a> World<'a> {
     }
 
     /// The operator's request, the leader's step, and its messages. Each message arrives sooner or later.
-    fn lead(&mut self) {
+    fn lead(&mut self) -> Result<(), Violation> {
         let (now_ms, delay_ms) = (self.now_ms, self.random.between(0, 4) * TICK_MS);
-        if let Some(action) = self.request() {
+        if let Some(action) = request(self.coordinator.workflow(), now_ms, &mut self.random) {
             self.coordinator.ask(action, now_ms, delay_ms);
         }
         for message in self.coordinator.lead(now_ms, delay_ms) {
@@ -260,6 +214,7 @@ impl<'a> World<'a> {
                     set,
                     primary.epoch,
                     vec![primary.engine.report.clone()],
+                    None,
                     now_ms,
                 );
             }
@@ -272,33 +227,31 @@ impl<'a> World<'a> {
                     .and_then(|it| it.workflow?.try_into().ok());
             }
         }
-        for (routing, frozen_until_ms) in &mut self.routers {
-            if now_ms >= *frozen_until_ms && self.random.chance(30) {
-                *routing = self.coordinator.routing();
+        for router in 0..ROUTERS {
+            if now_ms >= self.routers[router].1 && self.random.chance(30) {
+                self.routers[router].0 = self.routing()?;
             }
         }
+        Ok(())
     }
 
-    /// During the faults the operator does anything, and afterwards ends the workflow.
-    fn request(&mut self) -> Option<Action> {
-        use Action::*;
-        let workflow = self.coordinator.workflow();
-        let end = if workflow.switched { Complete } else { Cancel };
-        let is_late = self.now_ms >= FAULTS_END_MS;
-        // An operator who gives up on a switch meets the most races.
-        let is_impatient = workflow.failed_switches > 0 && workflow.phase == Phase::Running;
-        match self.random.between(0, 999) {
-            0..20 if is_late => Some(end),
-            _ if is_late => None,
-            0..10 if is_impatient => Some(end),
-            10 if self.random.chance(50) => Some(end),
-            11..50 => Some(
-                *self
-                    .random
-                    .pick(&[Switch, Switch, Switch, Back, Back, Postpone, Diff]),
-            ),
-            _ => None,
+    fn routing(&self) -> Result<Routing, Violation> {
+        let (places, mut routed) = (&self.primaries[0].server.places, self.coordinator.schemas());
+        let is_switched_to_shards = routed != self.first_schemas;
+        if is_switched_to_shards {
+            let mut wanted = self.first_schemas.clone();
+            wanted.retain(|it| !places.old_homes.contains(it));
+            wanted.extend_from_slice(&places.new_homes);
+            wanted.sort();
+            routed.sort();
+            if routed != wanted {
+                return Err(format!("10: the shards are {routed:?}, not {wanted:?}"));
+            }
         }
+        Ok(Routing {
+            is_switched_to_shards,
+            holds: self.coordinator.holds(),
+        })
     }
 
     fn run_primary(&mut self, set: usize) -> Result<(), Violation> {
@@ -366,7 +319,7 @@ fn transaction(rows: &Rows, id: u64, random: &mut Random) -> Write {
     let free =
         Vec::from_iter((0..=KEYS).filter(|value| rows.values().all(|it| it.unique != *value)));
     let new = Row {
-        sharding_key: random.between(0, 1) as u8,
+        sharding_key: random.between(0, 5) as u8,
         unique: *random.pick(&free),
         version: id,
     };

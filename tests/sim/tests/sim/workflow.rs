@@ -4,7 +4,7 @@
 
 use vt_sim::{
     stories::{Seeds, failing, hold, tell},
-    workflow::{Plan, Sabotage, Seen},
+    workflow::{Plan, Sabotage, Scenario, Seen},
 };
 
 const SEEDS: Seeds = Seeds {
@@ -12,10 +12,30 @@ const SEEDS: Seeds = Seeds {
     usual: 150,
 };
 const SABOTAGE_SEEDS_MAX: u64 = 5_000;
+const RESHARDINGS: [Scenario; 3] = [Scenario::Resharding, Scenario::Split, Scenario::Merge];
+const MOVES: [Scenario; 3] = [
+    Scenario::MoveByCopy,
+    Scenario::MoveByClone,
+    Scenario::MoveTables,
+];
 
 #[test]
 fn workflows_lose_nothing_under_faults_and_end_after_them() {
     SEEDS.hold(1, Plan::of);
+}
+
+#[test]
+fn reshardings_splits_and_merges_lose_nothing_under_faults() {
+    for scenario in RESHARDINGS {
+        SEEDS.hold(3, |seed| Plan::of(seed).running(scenario));
+    }
+}
+
+#[test]
+fn moves_lose_nothing_under_faults() {
+    for scenario in MOVES {
+        SEEDS.hold(3, |seed| Plan::of(seed).running(scenario));
+    }
 }
 
 /// A hold once lasted through several failovers in a row.
@@ -56,6 +76,56 @@ fn each_broken_rule_is_noticed() {
         assert!(
             !found.is_empty(),
             "check {check} has not noticed {sabotage:?}"
+        );
+    }
+}
+
+#[test]
+fn reshardings_and_moves_reach_the_dangerous_moments() {
+    for scenario in [RESHARDINGS, MOVES].concat() {
+        let all = Vec::from_iter((1..=20).map(|it| tell(&Plan::of(it).running(scenario)).seen));
+        let sum = |count: fn(&Seen) -> usize| all.iter().map(count).sum::<usize>();
+        let has_returned = all.iter().any(|it| it.switches >= 2);
+        assert!(
+            sum(|it| it.writes) > 1_000 && sum(|it| it.switches) > 20 && has_returned,
+            "{scenario:?}: {all:?}"
+        );
+        assert!(
+            sum(|it| it.faults_under_lock) > 10 && sum(|it| it.writes_by_old_routing) > 0,
+            "{scenario:?}: {all:?}"
+        );
+        assert!(
+            (1..20).contains(&sum(|it| it.cancelled)),
+            "{scenario:?}: {all:?}"
+        );
+    }
+}
+
+#[test]
+fn each_broken_rule_of_a_resharding_or_move_is_noticed() {
+    use {Sabotage::*, Scenario::*};
+    for (scenario, sabotage, check) in [
+        (Resharding, DeletesFromOneShard, "1:"),
+        (Merge, ReadsFirstShardOnly, "1:"),
+        (Split, SkipsLastCatchUp, "2:"),
+        (Merge, CleansByRecord, "4:"),
+        (MoveByCopy, SkipsLastCatchUp, "2:"),
+        (MoveByCopy, StaysOpen, "3:"),
+        (MoveByCopy, ReportsEarlyOpening, "1:"),
+        (MoveByCopy, ReadsUnacknowledged, "8:"),
+        (MoveByCopy, KeepsControlSchema, "6:"),
+        (MoveByClone, ElectsAnyClone, "1:"),
+        (MoveByClone, ReportsUnacknowledged, "8:"),
+        (MoveTables, ReopensByItself, "2:"),
+        (MoveTables, KeepsLock, "5:"),
+        (MoveTables, StaysClosed, "7:"),
+        (MoveTables, KeepsControlSchema, "7:"),
+    ] {
+        let plan = |seed| Plan::of(seed).running(scenario).with(sabotage);
+        let found = failing(1..SABOTAGE_SEEDS_MAX, plan, |it| it.starts_with(check), 1);
+        assert!(
+            !found.is_empty(),
+            "check {check} has not noticed {sabotage:?} in {scenario:?}"
         );
     }
 }
