@@ -4,15 +4,14 @@ use std::{convert::Infallible, mem, time::Duration};
 
 use tokio::{
     runtime::Handle,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep},
 };
-use vt_client::{Connection, ConnectionError, QUERY_TIME_MAX, within};
+use vt_client::{BinlogStream, Connection, ConnectionError, QUERY_TIME_MAX, within};
 use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_store::{ArchiveEnd, Entry, Segment, SegmentWriter, Store, Transaction, blocking, now_ms};
 use vt_wire::{
     Malformed,
     binlog::stream::{Begin, Event, StreamReader},
-    response::{ERR_BYTE, OK_BYTE},
 };
 
 use super::{
@@ -155,8 +154,7 @@ impl<'a> Follower<'a> {
 
     /// One connection. It ends without an error when the spool is full.
     async fn follow(&mut self) -> Result<()> {
-        let mut source = self.order.source.connect().await?;
-        let mut dump = self.request(&mut source).await?;
+        let (mut source, mut dump) = self.request(self.order.source.connect().await?).await?;
         let outcome = self.read(&mut source, &mut dump).await;
         drop(source);
         if matches!(outcome, Err(BackupError::Server(_))) {
@@ -167,7 +165,7 @@ impl<'a> Follower<'a> {
         outcome
     }
 
-    async fn request(&mut self, source: &mut Connection) -> Result<Dump> {
+    async fn request(&mut self, mut source: Connection) -> Result<(BinlogStream, Dump)> {
         let sets = source
             .texts(
                 "SELECT @@GLOBAL.gtid_purged, @@GLOBAL.gtid_executed",
@@ -190,11 +188,12 @@ impl<'a> Follower<'a> {
             .iter()
             .fold(position.clone(), |have, known| have.subtract(&known.gtid))
             .union(&purged);
-        within(SILENCE_MAX, source.dump(&have, HEARTBEAT, false)).await?;
+        let request = BinlogStream::request(source, &have, HEARTBEAT, false);
+        let stream = within(SILENCE_MAX, request).await?;
         let writer = self
             .store
             .segment_writer(&self.order.shelf, self.order.epoch, position)?;
-        Ok(Dump {
+        let dump = Dump {
             reader: StreamReader::default(),
             writer,
             segment: Segment::default(),
@@ -204,10 +203,11 @@ impl<'a> Follower<'a> {
             is_behind: true,
             store: self.store.clone(),
             status: self.status.clone(),
-        })
+        };
+        Ok((stream, dump))
     }
 
-    async fn read(&mut self, source: &mut Connection, dump: &mut Dump) -> Result<()> {
+    async fn read(&mut self, source: &mut BinlogStream, dump: &mut Dump) -> Result<()> {
         loop {
             let (is_inside, is_waiting) =
                 (dump.reader.is_inside(), !dump.segment.entries.is_empty());
@@ -225,30 +225,18 @@ impl<'a> Follower<'a> {
             if !is_inside && !dump.is_behind && source.is_drained() {
                 sleep(GATHER_TIME).await;
             }
-            let silence = if is_inside {
+            let limit = if is_waiting {
+                dump.timer.due().saturating_duration_since(Instant::now())
+            } else if is_inside {
                 QUERY_TIME_MAX
             } else {
                 SILENCE_MAX
             };
-            let payload = match timeout_at(
-                if is_waiting {
-                    dump.timer.due()
-                } else {
-                    Instant::now() + silence
-                },
-                source.payload(),
-            )
-            .await
-            {
-                Ok(payload) => payload?,
-                Err(_) if is_waiting => continue,
-                Err(_) => return Err(ConnectionError::TimedOut(silence).into()),
+            let event = match source.next_event(limit).await {
+                Err(ConnectionError::TimedOut(_)) if is_waiting => continue,
+                event => event?.ok_or(Malformed("the primary closed the binary log stream"))?,
             };
-            match payload.split_first() {
-                Some((&OK_BYTE, event)) => self.take(dump, event).await?,
-                Some((&ERR_BYTE, _)) => return Err(ConnectionError::refused(&payload).into()),
-                _ => return Err(Malformed("the primary closed the binary log stream").into()),
-            }
+            self.take(dump, &event).await?;
         }
     }
 

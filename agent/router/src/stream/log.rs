@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use vt_client::{Connection, within};
+use vt_client::{BinlogStream, ConnectionError, within};
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 use vt_wire::binlog::stream::Begin;
 use vt_wire::binlog::{EventHeader, EventType};
-use vt_wire::response::{EOF_BYTE, ErrPacket, OK_BYTE};
 
 use super::fold::{Commit, Folded, Folder, gtid_of, split};
 use super::moved::without_inherited;
@@ -51,7 +50,7 @@ pub enum Next {
 }
 
 enum Source {
-    Server(Box<Connection>, Witness),
+    Server(Box<BinlogStream>, Witness),
     /// With the transactions that the server has purged. They were committed long ago, so nobody needs to confirm them.
     Archive(Box<dyn Replay>, GtidSet),
 }
@@ -180,8 +179,9 @@ impl<'a> Log<'a> {
             .await?
             .subtract(have);
         if purged.is_empty() {
-            within(ANSWER_TIME_MAX, server.dump(have, heartbeat, ends)).await?;
-            return Ok(Source::Server(Box::new(server), witness));
+            let request = BinlogStream::request(server, have, heartbeat, ends);
+            let stream = within(ANSWER_TIME_MAX, request).await?;
+            return Ok(Source::Server(Box::new(stream), witness));
         }
         drop(server);
         let Some(archives) = &shared.archives else {
@@ -202,7 +202,7 @@ impl<'a> Log<'a> {
             if matches!(self.source, Some(Source::Server(..))) {
                 self.check_servers()?;
             }
-            let payload = match &mut self.source {
+            let event = match &mut self.source {
                 None => {
                     self.source = Some(Box::pin(self.open(have)).await?);
                     continue;
@@ -220,15 +220,17 @@ impl<'a> Log<'a> {
                         limit.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
                     tokio::select! {
                         biased;
-                        payload = within(left, server.payload()) => payload?,
+                        event = server.next_event(left) => event.map_err(ended_by)?,
                         _ = changes.changed() => continue,
                     }
                 }
             };
-            return match payload.first() {
-                Some(&OK_BYTE) => Ok(Next::Event(payload.slice(1..))),
-                Some(&EOF_BYTE) if self.reader.ends => Ok(Next::End),
-                _ => Err(ended_by(&payload)),
+            return match event {
+                Some(event) => Ok(Next::Event(event)),
+                None if self.reader.ends => Ok(Next::End),
+                None => Err(Stop::Lost(
+                    "the server ended the binary log stream".to_owned(),
+                )),
             };
         }
     }
@@ -288,13 +290,16 @@ fn of_archive(ReplayError { text, lasts }: ReplayError, purged: &GtidSet) -> Sto
 }
 
 /// A file that was purged a moment ago is in the archive at the next attempt. Any other file that cannot be read stays so.
-fn ended_by(payload: &[u8]) -> Stop {
-    let Ok(error) = ErrPacket::parse(payload) else {
-        return Stop::Lost("the server ended the binary log stream".to_owned());
+fn ended_by(error: ConnectionError) -> Stop {
+    let ConnectionError::Refused { code, message } = error else {
+        return error.into();
     };
-    let text = String::from_utf8_lossy(error.message);
-    match error.code == LOG_UNREADABLE && !text.contains("purged") {
-        true => Stop::Refused(error.into()),
-        false => Stop::Lost(text.into_owned()),
+    if code != LOG_UNREADABLE || message.contains("purged") {
+        return Stop::Lost(message);
     }
+    Stop::Refused(RouterError::OfServer {
+        code,
+        sql_state: *b"HY000",
+        message,
+    })
 }

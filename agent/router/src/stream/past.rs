@@ -1,12 +1,11 @@
 //! Reads transactions again that a stream has passed, from its server or from the archive.
 
 use bytes::Bytes;
-use vt_client::{Connection, within};
+use vt_client::{BinlogStream, ConnectionError, within};
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::topology::Endpoint;
 use vt_wire::binlog::stream::{Event, StreamReader};
-use vt_wire::response::OK_BYTE;
 
 use super::fold::{Branch, Folder, gtid_of, is_of_branch};
 use super::source::{ANSWER_TIME_MAX, ask_set, connect};
@@ -28,7 +27,7 @@ pub struct Past<'a> {
 }
 
 enum Source {
-    Server(Connection),
+    Server(BinlogStream),
     Archive(Box<dyn Replay>),
 }
 
@@ -73,8 +72,8 @@ impl Past<'_> {
         } else {
             let executed = ask_set(&mut server, "SELECT @@GLOBAL.gtid_executed").await?;
             let have = executed.subtract(&wanted);
-            within(ANSWER_TIME_MAX, server.dump(&have, ANSWER_TIME_MAX, true)).await?;
-            Source::Server(server)
+            let request = BinlogStream::request(server, &have, ANSWER_TIME_MAX, true);
+            Source::Server(within(ANSWER_TIME_MAX, request).await?)
         };
         Ok(Events {
             source,
@@ -138,10 +137,10 @@ impl Events {
         while !self.remaining.is_empty() || self.reader.is_inside() {
             let event = match &mut self.source {
                 Source::Archive(replay) => replay.next().await.map_err(of_archive)?,
-                Source::Server(server) => {
-                    let payload = within(SILENCE_MAX, server.payload()).await?;
-                    (payload.first() == Some(&OK_BYTE)).then(|| payload.slice(1..))
-                }
+                Source::Server(stream) => match stream.next_event(SILENCE_MAX).await {
+                    Err(ConnectionError::Refused { .. }) => None,
+                    event => event?,
+                },
             };
             let lacking = || Stop::Lost(format!("the binary log lacks {}", self.remaining));
             let event = event.ok_or_else(lacking)?;

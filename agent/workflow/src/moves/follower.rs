@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use vt_client::{Connection, ConnectionError, within};
+use vt_client::{BinlogStream, Connection, within};
 use vt_proto::gtid::GtidSet;
 use vt_wire::binlog::{EventHeader, EventType};
-use vt_wire::response::OK_BYTE;
 
 use super::{
     control::{Control, IN_SERVER_ZONE, IN_UTC},
@@ -34,7 +33,7 @@ const DIFFERENT_ROWS: [u16; 4] = [1032, 1062, 1451, 1452];
 
 pub struct Follower {
     pub source: Session,
-    log: Connection,
+    log: BinlogStream,
     pub replay: Replay,
     /// What the giver is known to have committed. Its binary log may have more, which a failover can take back.
     committed: GtidSet,
@@ -87,7 +86,8 @@ impl Follower {
             log.map_err(|error| Error::Temporary(format!("{}: {error}", server.address)))?;
         log.query("SET SESSION net_write_timeout = 86400", SILENCE_MAX)
             .await?;
-        within(SILENCE_MAX, log.dump(&position, HEARTBEAT, false)).await?;
+        let request = BinlogStream::request(log, &position, HEARTBEAT, false);
+        let log = within(SILENCE_MAX, request).await?;
         Ok(Self {
             source,
             log,
@@ -113,13 +113,9 @@ impl Follower {
         while self.replay.is_inside()
             || !self.replay.seen.contains(wanted) && began.elapsed() < TRANSACTION_TIME
         {
-            let payload = within(SILENCE_MAX, self.log.payload()).await?;
-            let Some((&OK_BYTE, event)) = payload.split_first() else {
-                return Err(match ConnectionError::refused(&payload) {
-                    error @ ConnectionError::Refused { .. } => error.into(),
-                    _ => Error::Temporary("the other primary has ended its binary log".to_owned()),
-                });
-            };
+            let ended =
+                || Error::Temporary("the other primary has ended its binary log".to_owned());
+            let event = &self.log.next_event(SILENCE_MAX).await?.ok_or_else(ended)?;
             if EventHeader::parse(event)?.kind == EventType::FORMAT_DESCRIPTION {
                 self.commit(control).await?;
             }

@@ -7,9 +7,8 @@ use std::{
 };
 
 use vt_backup::Server;
-use vt_client::{ConnectionError, within};
+use vt_client::BinlogStream;
 use vt_proto::gtid::GtidSet;
-use vt_wire::response::OK_BYTE;
 
 use super::apply::saved_table;
 use super::job::{Job, Plan};
@@ -51,7 +50,7 @@ pub struct Copier {
     /// For each flow, the fewest rows of a chunk.
     pub rows_min: Vec<u64>,
     pub chunk_rows: u64,
-    log: Session,
+    log: BinlogStream,
     saved_at: Instant,
 }
 
@@ -82,10 +81,8 @@ impl Copier {
                 session.run("COMMIT").await?;
             }
         }
-        let mut log = Session::open(server).await?;
-        log.connection
-            .dump(&state.position, HEARTBEAT, false)
-            .await?;
+        let log = Session::open(server).await?.connection;
+        let log = BinlogStream::request(log, &state.position, HEARTBEAT, false).await?;
         let case = session.name_case().await?;
         let keys = ChangedKeys::new(directory);
         Ok(Self {
@@ -144,11 +141,10 @@ impl Copier {
     }
 
     async fn read_event(&mut self) -> Result<()> {
-        let payload = within(EVENT_TIME_MAX, self.log.connection.payload()).await?;
-        match payload.split_first() {
-            Some((&OK_BYTE, event)) => self.changes.take(event, &self.plan.flows),
-            _ => Err(ConnectionError::refused(&payload).into()),
-        }
+        let ended = || Error::Temporary("mysqld: it has ended its binary log".to_owned());
+        let event = self.log.next_event(EVENT_TIME_MAX).await?;
+        self.changes
+            .take(&event.ok_or_else(ended)?, &self.plan.flows)
     }
 
     /// Notes a switch that has happened, with its GTID. It follows the saved position, and no changed row is between them.

@@ -1,38 +1,68 @@
-//! Requests a server's binary log. The session never registers as a semi-sync replica, so it acknowledges nothing.
+//! Reads a server's binary log. The session never registers as a semi-sync replica, so it acknowledges nothing.
+//!
+//! Every reader of a server's log gets its events here. `vt_wire::binlog` says what they mean.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use vt_proto::gtid::GtidSet;
 use vt_wire::{
     binlog::request::{DumpRequest, Intervals},
     command::CommandByte,
+    response::{ERR_BYTE, OK_BYTE},
 };
 
-use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX};
+use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX, within};
 
-impl Connection {
+/// A connection that has become a stream of events.
+pub struct BinlogStream(Connection);
+
+impl BinlogStream {
     /// Asks for everything but `have`. The first event is a rotation with a checksum. The caller limits the time.
     ///
     /// Server id and uuid are drawn, because a server ends an older dump with the same ones.
-    pub async fn dump(
-        &mut self,
+    pub async fn request(
+        mut server: Connection,
         have: &GtidSet,
         heartbeat: Duration,
         ends: bool,
-    ) -> Result<(), ConnectionError> {
+    ) -> Result<Self, ConnectionError> {
         let period = heartbeat.as_nanos();
         let session = format!(
             "SET @master_binlog_checksum = 'CRC32', @source_binlog_checksum = 'CRC32', \
              @master_heartbeat_period = {period}, @source_heartbeat_period = {period}, @slave_uuid = UUID(), @replica_uuid = UUID()"
         );
-        self.query(&session, QUERY_TIME_MAX).await?;
+        server.query(&session, QUERY_TIME_MAX).await?;
         let request = DumpRequest {
             server_id: rand::random::<u32>() | 1,
             have: intervals(have),
             ends,
         };
-        self.command(CommandByte::BINLOG_DUMP_GTID, &request.encode())
-            .await
+        let request = request.encode();
+        server
+            .command(CommandByte::BINLOG_DUMP_GTID, &request)
+            .await?;
+        Ok(Self(server))
+    }
+
+    /// The next event or heartbeat, whole and without a copy. None: the server has ended the stream without an error.
+    ///
+    /// Nothing is lost if the wait times out or is dropped, so it can be repeated.
+    pub async fn next_event(
+        &mut self,
+        silence_max: Duration,
+    ) -> Result<Option<Bytes>, ConnectionError> {
+        let payload = within(silence_max, self.0.payload()).await?;
+        match payload.first() {
+            Some(&OK_BYTE) => Ok(Some(payload.slice(1..))),
+            Some(&ERR_BYTE) => Err(ConnectionError::refused(&payload)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether everything that was read from the socket has been taken.
+    pub fn is_drained(&self) -> bool {
+        self.0.is_drained()
     }
 }
 
