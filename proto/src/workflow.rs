@@ -2,6 +2,11 @@
 //!
 //! Orders and reports are only passed on and shown, so they keep their protobuf types.
 
+mod state;
+
+use std::fmt;
+
+pub use self::state::WorkflowState;
 pub use crate::wire::{WorkflowPace as Pace, WorkflowPhase as Phase, WorkflowSwitch as Switch};
 use crate::{
     convert::{ConvertError, parse, parse_unless_empty},
@@ -9,7 +14,7 @@ use crate::{
     keyrange::KeyRange,
     moves::Move,
     text::duration_text,
-    wire::{self, workflow::Kind as WireKind},
+    wire::{self, start_workflow_request::Kind as RequestedKind, workflow::Kind as WireKind},
 };
 
 /// The schemas that workflows create begin with this. No keyspace can have such a schema.
@@ -28,7 +33,22 @@ pub type VschemaParts = Vec<(String, String)>;
 pub enum Kind {
     AlterTable { table: String, statement: String },
     ShardKeyspace(Sharding),
+    SplitShards(Split),
     MoveShards(Move),
+    MoveTables(Move),
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AlterTable { statement, .. } => f.write_str(statement),
+            Self::ShardKeyspace(it) => write!(f, "Divide into {} shards", it.shards),
+            Self::SplitShards(it) => {
+                write!(f, "Replace {} shards by {}", it.before.len(), it.parts)
+            }
+            Self::MoveShards(it) | Self::MoveTables(it) => f.write_str(&it.text()),
+        }
+    }
 }
 
 /// A keyspace's shards and vschema before and after a switch. `workflows.proto` describes the fields.
@@ -39,19 +59,25 @@ pub struct Sharding {
     pub vschema: VschemaParts,
     pub shards_before: Vec<KeyRange>,
     pub vschema_before: VschemaParts,
-    pub is_split: bool,
-    pub split_ranges: Vec<KeyRange>,
     pub replica_set: Option<ReplicaSetName>,
 }
 
 impl Sharding {
     pub fn ranges(&self) -> Vec<KeyRange> {
-        if self.is_split {
-            return self.split_ranges.clone();
-        }
         let ranges = KeyRange::split(self.shards).into_iter();
         ranges.map(|it| it.padded(self.padding)).collect()
     }
+}
+
+/// Some shards are split or merged. The other shards and the vschema stay as they are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Split {
+    /// The number of new shards. In a request without `after`: into how many each old one is divided, or 1 to merge them.
+    pub parts: u16,
+    pub before: Vec<KeyRange>,
+    pub after: Vec<KeyRange>,
+    pub vschema: VschemaParts,
+    pub replica_set: Option<ReplicaSetName>,
 }
 
 /// `workflows.proto` describes the fields.
@@ -113,35 +139,30 @@ impl Workflow {
     pub fn table(&self) -> Option<&str> {
         match &self.kind {
             Kind::AlterTable { table, .. } => Some(table),
-            Kind::ShardKeyspace(_) | Kind::MoveShards(_) => None,
+            _ => None,
         }
     }
 
     pub fn as_move(&self) -> Option<&Move> {
         match &self.kind {
-            Kind::MoveShards(it) => Some(it),
-            Kind::AlterTable { .. } | Kind::ShardKeyspace(_) => None,
+            Kind::MoveShards(it) | Kind::MoveTables(it) => Some(it),
+            _ => None,
         }
     }
 
-    pub fn as_sharding(&self) -> Option<&Sharding> {
+    /// The replica set on which it replaces shards. Early records do not name it.
+    pub fn home(&self) -> Option<&ReplicaSetName> {
         match &self.kind {
-            Kind::ShardKeyspace(it) => Some(it),
-            Kind::AlterTable { .. } | Kind::MoveShards(_) => None,
+            Kind::ShardKeyspace(it) => it.replica_set.as_ref(),
+            Kind::SplitShards(it) => it.replica_set.as_ref(),
+            _ => None,
         }
-    }
-
-    /// Whether it splits or merges some shards, and leaves the others alone.
-    pub fn is_split(&self) -> bool {
-        self.as_sharding().is_some_and(|it| it.is_split)
     }
 
     /// Whether it has or gets tables of this keyspace.
     pub fn involves(&self, keyspace: &KeyspaceName) -> bool {
-        self.keyspace == *keyspace
-            || self
-                .as_move()
-                .is_some_and(|it| it.to_keyspace.as_ref() == Some(keyspace))
+        let target = self.as_move().and_then(|it| it.to_keyspace.as_ref());
+        self.keyspace == *keyspace || target == Some(keyspace)
     }
 
     pub fn is_unverified(&self) -> bool {
@@ -158,19 +179,24 @@ impl Workflow {
     /// replaces or creates.
     pub fn layout(&self, switched: bool) -> Option<(Vec<KeyRange>, &VschemaParts)> {
         match &self.kind {
-            Kind::AlterTable { .. } | Kind::MoveShards(_) => None,
             Kind::ShardKeyspace(it) if switched => Some((it.ranges(), &it.vschema)),
             Kind::ShardKeyspace(it) if it.shards_before.is_empty() => {
                 Some((vec![KeyRange::full()], &it.vschema_before))
             }
             Kind::ShardKeyspace(it) => Some((it.shards_before.clone(), &it.vschema_before)),
+            Kind::SplitShards(it) if switched => Some((it.after.clone(), &it.vschema)),
+            Kind::SplitShards(it) => Some((it.before.clone(), &it.vschema)),
+            _ => None,
         }
     }
 }
 
 /// How far the copy or the comparison is, for people. Empty in other states.
 pub fn progress_text(view: &wire::WorkflowView) -> String {
-    let is_counted = ["copying", "comparing"].contains(&view.state.as_str());
+    let is_counted = matches!(
+        view.state(),
+        WorkflowState::Copying | WorkflowState::Comparing
+    );
     let Some(report) = view.progress.as_ref().filter(|_| is_counted) else {
         return String::new();
     };
@@ -200,9 +226,12 @@ fn parts_from_wire(parts: Vec<wire::VschemaPart>) -> VschemaParts {
     parts.map(|it| (it.table, it.spec_json)).collect()
 }
 
-impl From<wire::AlterTable> for Kind {
-    fn from(wire::AlterTable { table, statement }: wire::AlterTable) -> Self {
-        Self::AlterTable { table, statement }
+impl From<Move> for Kind {
+    fn from(moved: Move) -> Self {
+        match moved.to_keyspace {
+            None => Self::MoveShards(moved),
+            Some(_) => Self::MoveTables(moved),
+        }
     }
 }
 
@@ -210,48 +239,107 @@ impl TryFrom<wire::ShardKeyspace> for Kind {
     type Error = ConvertError;
 
     fn try_from(it: wire::ShardKeyspace) -> Result<Self, ConvertError> {
-        let before = it.shards_before.iter().map(|it| parse("shards_before", it));
-        Ok(Self::ShardKeyspace(Sharding {
-            shards: u16::try_from(it.shards)
-                .map_err(|_| ConvertError::new("shards", "it is out of range"))?,
-            padding: u8::try_from(it.padding)
-                .map_err(|_| ConvertError::new("padding", "it is out of range"))?,
-            shards_before: before.collect::<Result<_, _>>()?,
-            is_split: it.is_split,
-            split_ranges: it
-                .ranges
-                .iter()
-                .map(|it| parse("ranges", it))
-                .collect::<Result<_, _>>()?,
-            replica_set: parse_unless_empty("replica_set", &it.replica_set)?,
-            vschema: parts_from_wire(it.vschema),
-            vschema_before: parts_from_wire(it.vschema_before),
-        }))
+        let ranges = |field, texts: &[String]| -> Result<Vec<KeyRange>, ConvertError> {
+            texts.iter().map(|it| parse(field, it)).collect()
+        };
+        let too_large = |field| ConvertError::new(field, "it is out of range");
+        let shards = u16::try_from(it.shards).map_err(|_| too_large("shards"))?;
+        let padding = u8::try_from(it.padding).map_err(|_| too_large("padding"))?;
+        let before = ranges("shards_before", &it.shards_before)?;
+        let after = ranges("ranges", &it.ranges)?;
+        let replica_set = parse_unless_empty("replica_set", &it.replica_set)?;
+        let vschema = parts_from_wire(it.vschema);
+        Ok(if it.is_split {
+            Self::SplitShards(Split {
+                parts: shards,
+                before,
+                after,
+                vschema,
+                replica_set,
+            })
+        } else {
+            Self::ShardKeyspace(Sharding {
+                shards,
+                padding,
+                vschema,
+                shards_before: before,
+                vschema_before: parts_from_wire(it.vschema_before),
+                replica_set,
+            })
+        })
+    }
+}
+
+impl TryFrom<WireKind> for Kind {
+    type Error = ConvertError;
+
+    fn try_from(kind: WireKind) -> Result<Self, ConvertError> {
+        match kind {
+            WireKind::AlterTable(wire::AlterTable { table, statement }) => {
+                Ok(Self::AlterTable { table, statement })
+            }
+            WireKind::ShardKeyspace(it) => it.try_into(),
+            WireKind::MoveShards(it) => Move::try_from(it).map(Self::from),
+        }
+    }
+}
+
+impl TryFrom<RequestedKind> for Kind {
+    type Error = ConvertError;
+
+    fn try_from(kind: RequestedKind) -> Result<Self, ConvertError> {
+        Self::try_from(match kind {
+            RequestedKind::AlterTable(it) => WireKind::AlterTable(it),
+            RequestedKind::ShardKeyspace(it) => WireKind::ShardKeyspace(it),
+            RequestedKind::MoveShards(mut it) => {
+                // The draft finds out where the shards are.
+                if !it.to_keyspace.is_empty() {
+                    "unknown".clone_into(&mut it.to);
+                }
+                it.from.clone_from(&it.to);
+                WireKind::MoveShards(it)
+            }
+        })
+    }
+}
+
+impl From<Kind> for WireKind {
+    fn from(kind: Kind) -> Self {
+        let texts = |ranges: &[KeyRange]| ranges.iter().map(KeyRange::to_string).collect();
+        match kind {
+            Kind::AlterTable { table, statement } => {
+                Self::AlterTable(wire::AlterTable { table, statement })
+            }
+            Kind::ShardKeyspace(it) => Self::ShardKeyspace(wire::ShardKeyspace {
+                shards: it.shards.into(),
+                padding: it.padding.into(),
+                shards_before: texts(&it.shards_before),
+                replica_set: it.replica_set.map(|it| it.to_string()).unwrap_or_default(),
+                vschema: parts_to_wire(it.vschema),
+                vschema_before: parts_to_wire(it.vschema_before),
+                ..Default::default()
+            }),
+            Kind::SplitShards(it) => Self::ShardKeyspace(wire::ShardKeyspace {
+                is_split: true,
+                shards: it.parts.into(),
+                padding: 0,
+                shards_before: texts(&it.before),
+                ranges: texts(&it.after),
+                replica_set: it.replica_set.map(|it| it.to_string()).unwrap_or_default(),
+                vschema: parts_to_wire(it.vschema.clone()),
+                vschema_before: parts_to_wire(it.vschema),
+            }),
+            Kind::MoveShards(it) | Kind::MoveTables(it) => Self::MoveShards(it.into()),
+        }
     }
 }
 
 impl From<Workflow> for wire::Workflow {
     fn from(it: Workflow) -> Self {
-        let kind = match it.kind {
-            Kind::AlterTable { table, statement } => {
-                WireKind::AlterTable(wire::AlterTable { table, statement })
-            }
-            Kind::ShardKeyspace(it) => WireKind::ShardKeyspace(wire::ShardKeyspace {
-                shards: it.shards.into(),
-                padding: it.padding.into(),
-                shards_before: it.shards_before.iter().map(KeyRange::to_string).collect(),
-                is_split: it.is_split,
-                ranges: it.split_ranges.iter().map(KeyRange::to_string).collect(),
-                replica_set: it.replica_set.map(|it| it.to_string()).unwrap_or_default(),
-                vschema: parts_to_wire(it.vschema),
-                vschema_before: parts_to_wire(it.vschema_before),
-            }),
-            Kind::MoveShards(it) => WireKind::MoveShards(it.into()),
-        };
         Self {
             id: it.id,
             keyspace: it.keyspace.to_string(),
-            kind: Some(kind),
+            kind: Some(it.kind.into()),
             phase: it.phase.into(),
             switched: it.switched,
             switch_wanted: it.switch_wanted,
@@ -274,11 +362,7 @@ impl TryFrom<wire::Workflow> for Workflow {
     type Error = ConvertError;
 
     fn try_from(it: wire::Workflow) -> Result<Self, ConvertError> {
-        let kind = match it.kind.ok_or_else(|| ConvertError::missing("kind"))? {
-            WireKind::AlterTable(change) => change.into(),
-            WireKind::ShardKeyspace(sharding) => sharding.try_into()?,
-            WireKind::MoveShards(it) => Kind::MoveShards(it.try_into()?),
-        };
+        let kind = Kind::try_from(it.kind.ok_or_else(|| ConvertError::missing("kind"))?)?;
         Ok(Self {
             id: it.id,
             keyspace: parse("keyspace", &it.keyspace)?,
@@ -386,22 +470,30 @@ mod tests {
 
     #[test]
     fn a_record_survives_its_message() {
-        let kind = Kind::ShardKeyspace(Sharding {
+        let vschema = vec![("t".to_owned(), "{}".to_owned())];
+        let sharding = Kind::ShardKeyspace(Sharding {
             shards: 4,
             padding: 1,
-            vschema: vec![("t".to_owned(), "{}".to_owned())],
+            vschema: vschema.clone(),
             shards_before: KeyRange::split(2),
-            is_split: true,
-            split_ranges: KeyRange::split(4),
             replica_set: Some("main".parse().unwrap()),
             vschema_before: Vec::new(),
         });
-        let workflow = Workflow {
-            error: Some("why".to_owned()),
-            phase: Phase::Cleaning,
-            ..Workflow::new(3, "shop".parse().unwrap(), kind, 9)
-        };
-        let message = wire::Workflow::from(workflow.clone());
-        assert_eq!(Workflow::try_from(message), Ok(workflow));
+        let split = Kind::SplitShards(Split {
+            parts: 4,
+            before: KeyRange::split(2),
+            after: KeyRange::split(4),
+            vschema,
+            replica_set: Some("main".parse().unwrap()),
+        });
+        for kind in [sharding, split] {
+            let workflow = Workflow {
+                error: Some("why".to_owned()),
+                phase: Phase::Cleaning,
+                ..Workflow::new(3, "shop".parse().unwrap(), kind, 9)
+            };
+            let message = wire::Workflow::from(workflow.clone());
+            assert_eq!(Workflow::try_from(message), Ok(workflow));
+        }
     }
 }

@@ -7,7 +7,7 @@ use vt_proto::{
     user::STREAM_USER,
     wire::{WorkflowInput, WorkflowReport},
 };
-use vt_workflow::moves::{self, Peer};
+use vt_workflow::{Peer, Process};
 
 use crate::{
     config::Config,
@@ -34,25 +34,11 @@ pub(super) async fn serve(config: Config, mut socket: UnixStream) -> anyhow::Res
         }
     };
     let (server, peer) = (own_server(&config), peer(&config)?);
-    let is_move = received.borrow().order.as_ref().is_some_and(moves::is_move);
-    let working = async {
-        match is_move {
-            true => Box::pin(moves::run(&server, &peer, received, &reports)).await,
-            false => {
-                Box::pin(vt_workflow::run(
-                    &server,
-                    &config.data_dir,
-                    received,
-                    &reports,
-                ))
-                .await
-            }
-        }
-    };
+    let process = Process::new(server, peer, config.data_dir.clone(), received, reports);
     tokio::select! {
         () = receiving => {}
         () = sending => {}
-        () = working => {}
+        () = vt_workflow::run(process) => {}
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use vt_backup::Server;
 use vt_proto::desired::Goal;
-use vt_workflow::moves::Meter;
+use vt_workflow::Meter;
 
 use crate::uplink::report::TaskLine;
 

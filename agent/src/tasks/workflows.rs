@@ -283,10 +283,7 @@ async fn check_in_turn(
 ) -> Result<WorkflowCheckResult, String> {
     let checking = tokio::time::timeout(CHECK_TIME_MAX, async {
         let server = server.lock().await;
-        match vt_workflow::moves::is_move(order) {
-            true => Box::pin(vt_workflow::moves::check(&server, order)).await,
-            false => Box::pin(vt_workflow::check(&server, order)).await,
-        }
+        Box::pin(vt_workflow::check(&server, order)).await
     });
     match checking.await {
         Ok(checked) => checked.map_err(|error| error.to_string()),

@@ -1,18 +1,25 @@
-//! The copy engine. It copies tables within one server while they are in use, keeps the copies current, and switches
-//! between originals and copies in one statement. `docs/internals/copy-engine.md` explains why no change is lost.
+//! Runs workflows on a primary: copies tables while they are in use, keeps the copies current, and switches to them.
+//! `docs/internals/copy-engine.md` and `docs/internals/moves.md` explain why no change is lost.
 //!
-//! `plan` decides and builds SQL without I/O. `run` talks to the server. `moves` moves shards between two servers, as
-//! `docs/internals/moves.md` describes. `replicas` compares a replica's rows with its primary's.
+//! From the top; each module imports only those below it:
+//!
+//! - `kinds`: one file for each kind of workflow.
+//! - `apply`: the two ways to keep a copy current, by keys and by events. `replicas` compares a replica with its primary.
+//! - `frame`: what all workflows share.
+//! - `plan`: decides and builds SQL without I/O.
 
+mod apply;
 mod error;
-pub mod moves;
+mod frame;
+mod kinds;
 mod plan;
 pub mod replicas;
-mod run;
 
+pub use apply::events::usage::Meter;
 pub use error::Error;
+pub use frame::process::{Peer, Process};
+pub use kinds::{check, run};
 pub use plan::{
     places::{Places, Side},
     resume::{Noted, Start, resume},
 };
-pub use run::{check::check, engine::run};

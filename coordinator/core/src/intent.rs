@@ -21,14 +21,13 @@ use crate::{
     },
     health::Health,
     log::{
-        apply::LARGE_CHANGES_MAX,
-        codec,
-        command::{Change, Command, LARGE_PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
+        checks::{CALLER_BYTES_MAX, a_home, list, missing, refuse, the_set, whole},
+        command::{Change, Command, RecordKey, RecordValue},
         format,
         pending_schema::is_under_way,
         refusal::Refusal,
         set_members::SetMembers,
-        state::{State, Versioned},
+        state::State,
         vschema::BESIDES,
     },
     schema::{touch_shards, unproven},
@@ -58,6 +57,7 @@ mod users;
 mod vschema;
 pub mod workflows;
 
+pub use crate::log::checks::{TEXT_BYTES_MAX, known_keyspace};
 pub use attempt::{Attempt, Plan, plan};
 pub use drains::{check_exclusive_drain, set_drained};
 pub use formats::within_format;
@@ -75,35 +75,11 @@ pub use vschema::{alter_vschema, apply_vschema, replace_vschema, vschema_change}
 
 /// Statements of one schema change.
 pub const STATEMENTS_MAX: usize = 4_096;
-/// Bytes of one schema change.
-pub const TEXT_BYTES_MAX: usize = 256 * 1024;
-/// More than is added to the audit of an intent to say who asked for it.
-const CALLER_BYTES_MAX: usize = 1_024;
 /// Schema changes that may wait at the same time.
 pub const PENDING_MAX: usize = 100;
 
-fn refuse<T>(reason: String) -> Result<T, Refusal> {
-    Err(Refusal::Invalid { reason })
-}
-
-fn missing<T>(reason: String) -> Result<T, Refusal> {
-    Err(Refusal::Missing { reason })
-}
-
 fn command(request_id: &str, changes: Vec<Change>, event: AuditEvent) -> Command {
     Command::new(request_id.to_owned(), changes, vec![event])
-}
-
-/// What follows from many records may be more than one entry of the log holds: refused here, where all refusals are.
-fn whole(command: Command) -> Result<Command, Refusal> {
-    let (count, bytes) = (command.changes.len(), codec::encode_command(&command).len());
-    if count > LARGE_CHANGES_MAX || bytes + CALLER_BYTES_MAX > LARGE_PROPOSAL_BYTES_MAX {
-        return refuse(format!(
-            "{count} records of {bytes} bytes would change, but the limit of one change is {LARGE_CHANGES_MAX} records and {LARGE_PROPOSAL_BYTES_MAX} bytes: \
-             first remove tables from the vschema in several steps"
-        ));
-    }
-    Ok(command)
 }
 
 /// A refusal as a command, to be told when it is applied: then it stands under the request's id, and an earlier attempt of the same
@@ -112,25 +88,6 @@ fn whole(command: Command) -> Result<Command, Refusal> {
 pub(crate) fn refused(state: &State, request_id: &str, refusal: &Refusal) -> Option<Command> {
     let understood = state.format >= format::REFUSALS;
     understood.then(|| Command::refusal(request_id.to_owned(), refusal.clone()))
-}
-
-/// The keyspace, or that there is none.
-pub fn known_keyspace<'a>(
-    state: &'a State,
-    name: &KeyspaceName,
-) -> Result<&'a Versioned<Keyspace>, Refusal> {
-    match state.keyspaces.get(name) {
-        Some(keyspace) => Ok(keyspace),
-        None => missing(format!(
-            "there is no keyspace {name}; the keyspaces are: {}",
-            list(state.keyspaces.keys())
-        )),
-    }
-}
-
-fn list(names: impl Iterator<Item: ToString>) -> String {
-    let names: Vec<String> = names.map(|name| name.to_string()).collect();
-    names.join(", ")
 }
 
 fn event(now: Now, kind: EventKind, key: &RecordKey, message: String) -> AuditEvent {
@@ -190,43 +147,6 @@ fn check_new_name(state: &State, name: &KeyspaceName) -> Result<(), Refusal> {
         ));
     }
     Ok(())
-}
-
-fn the_set<'a>(
-    state: &'a State,
-    name: Option<&ReplicaSetName>,
-) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
-    let names = || list(state.replica_sets.keys());
-    match name {
-        Some(name) => match state.replica_sets.get(name) {
-            Some(set) => Ok(set),
-            None => missing(format!(
-                "there is no replica set {name}; the replica sets are: {}",
-                names()
-            )),
-        },
-        None => match (state.replica_sets.values().next(), state.replica_sets.len()) {
-            (Some(set), 1) => Ok(set),
-            (None, _) => refuse("there is no replica set yet: start agents first".to_owned()),
-            (Some(_), _) => refuse(format!("name one of the replica sets: {}", names())),
-        },
-    }
-}
-
-/// The replica set of a new keyspace.
-fn a_home<'a>(
-    state: &'a State,
-    name: Option<&ReplicaSetName>,
-) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
-    let set = the_set(state, name)?;
-    let name = &set.value.name;
-    crate::log::moves::check_unreserved(state, name).map_err(Refusal::invalid)?;
-    match state.follows.contains_key(name) {
-        true => refuse(format!(
-            "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"
-        )),
-        false => Ok(set),
-    }
 }
 
 fn is_system_schema(name: &KeyspaceName) -> bool {

@@ -5,6 +5,7 @@
 
 pub mod apply;
 pub mod audit;
+pub mod checks;
 pub mod codec;
 pub mod command;
 pub mod format;

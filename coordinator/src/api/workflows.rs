@@ -78,29 +78,8 @@ fn keyspace_name(text: &str) -> Result<KeyspaceName, Status> {
 }
 
 fn kind_of(asked: Option<start_workflow_request::Kind>) -> Result<Kind, Status> {
-    use start_workflow_request::Kind as Asked;
-    let kind = match asked {
-        Some(Asked::AlterTable(it)) => Ok(Kind::from(it)),
-        Some(Asked::ShardKeyspace(it)) => it.try_into(),
-        Some(Asked::MoveShards(it)) => {
-            // The draft finds out where the shards are.
-            let to = Some(it.to.clone()).filter(|_| it.to_keyspace.is_empty());
-            let to = to.unwrap_or_else(|| "unknown".to_owned());
-            wire::MoveShards {
-                from: to.clone(),
-                to,
-                ..it
-            }
-            .try_into()
-            .map(Kind::MoveShards)
-        }
-        None => {
-            return Err(Status::invalid_argument(
-                "the request names no kind of workflow",
-            ));
-        }
-    };
-    kind.map_err(|error| error::of_conversion(&error))
+    let missing = || Status::invalid_argument("the request names no kind of workflow");
+    Kind::try_from(asked.ok_or_else(missing)?).map_err(|error| error::of_conversion(&error))
 }
 
 /// Of the workflows that a command writes.
@@ -248,15 +227,8 @@ impl Workflows {
             let is_target = new.as_move().is_some_and(|it| it.to == set);
             both[usize::from(is_target)] = answer.workflow_check.unwrap_or_default();
         }
-        self.read(move |core, _| {
-            Ok(intents::moves::judge(
-                core.state(),
-                core.health(),
-                &new,
-                both,
-            ))
-        })
-        .await
+        self.read(move |core, _| Ok(workflow::judge(core.state(), core.health(), &new, both)))
+            .await
     }
 
     /// A router of an older version would send its prepared statements to the first shard after a switch.
@@ -355,7 +327,7 @@ impl Workflows {
             return Ok(checked);
         }
         self.check_routers().await?;
-        let Kind::MoveShards(moved) = kind else {
+        let (Kind::MoveShards(moved) | Kind::MoveTables(moved)) = kind else {
             return self.check(asked, true).await;
         };
         let checked = self.check_move(asked, drafted).await?;
@@ -376,7 +348,7 @@ impl Workflows {
         let drafting = move |state: &State, now| draft(state, &name, wanted.clone(), now);
         // Only a new layout is drafted from nothing but the records that `ahead` watches.
         let sharding = match &kind {
-            Kind::ShardKeyspace(it) if !it.is_split => {
+            Kind::ShardKeyspace(it) => {
                 Some(ahead(&self.node, it.vschema.len(), drafting.clone()).await?)
             }
             _ => None,

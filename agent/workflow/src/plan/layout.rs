@@ -24,9 +24,15 @@ pub struct Layout {
     pub schemas: Vec<String>,
     /// An unsuitable vindex is refused only in the new layout, because replacing one is a reason to shard again.
     pub is_new: bool,
+    pub extent: Extent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Keyspace,
     /// These are only some of the keyspace's shards, and no row gets another keyspace id. So lookup tables and sequences
     /// are copied like any other table.
-    pub is_split: bool,
+    SomeShards,
 }
 
 #[derive(Clone)]
@@ -88,6 +94,10 @@ pub fn facts(table: &Table) -> TableFacts {
 }
 
 impl Layout {
+    pub fn is_whole(&self) -> bool {
+        self.extent == Extent::Keyspace
+    }
+
     pub fn entry(&self, table: &str) -> &CompiledTable {
         let entry = self.vschema.table(table.as_bytes());
         entry.unwrap_or(CompiledTable::unlisted())
@@ -123,7 +133,8 @@ impl Layout {
             }
             let is_text = matches!(column.kind, ColumnKind::Text | ColumnKind::FixedText);
             let ignores_case = is_text && column.collation.ends_with("_ci");
-            if self.is_new && !self.is_split && ignores_case && function.reads(at) == Reads::Bytes {
+            if self.is_new && self.is_whole() && ignores_case && function.reads(at) == Reads::Bytes
+            {
                 return Err(format!(
                     "{subject} ignores case, but vindex {name} does not, so queries would miss rows; use unicode_loose_xxhash"
                 ));
@@ -205,7 +216,7 @@ impl Layout {
     /// Fails with what is wrong with the table's entry.
     pub fn placement(&self, table: &Table) -> Result<Placement, String> {
         let (name, entry) = (&table.name, self.entry(&table.name));
-        if !self.is_split
+        if self.is_whole()
             && matches!(
                 entry.kind,
                 TableKind::Sequence | TableKind::Reference { source: Some(_) }
@@ -218,13 +229,13 @@ impl Layout {
         let primary = entry
             .primary()
             .filter(|_| entry.pinned.is_none() && entry.kind == TableKind::Ordinary);
-        if primary.is_none() && !entry.vindexes.is_empty() && !self.is_split {
+        if primary.is_none() && !entry.vindexes.is_empty() && self.is_whole() {
             return Err(format!(
                 "table {name} is pinned or a reference table; remove its vindexes"
             ));
         }
         let sharding = primary.map(|it| self.sharding(it.clone(), table));
-        let lookups = entry.vindexes.iter().skip(1).filter(|_| !self.is_split);
+        let lookups = entry.vindexes.iter().skip(1).filter(|_| self.is_whole());
         Ok(Placement {
             tables: self.homes(name),
             sharding: sharding.transpose()?,
@@ -237,7 +248,7 @@ impl Layout {
     /// Whether routers derive the rows of this table from those of one of `tables`.
     pub fn is_lookup_table(&self, table: &str, tables: &[String]) -> bool {
         let mut lookups = tables.iter().flat_map(|it| self.entry(it).owned_lookups());
-        !self.is_split
+        self.is_whole()
             && lookups.any(|(_, it)| {
                 it.table_name() == table && it.keyspace().is_none_or(|it| it == self.keyspace)
             })

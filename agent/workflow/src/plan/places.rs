@@ -14,8 +14,6 @@ pub struct Places {
     pub old_homes: Vec<String>,
     /// Where they use the new ones. The same schemas for a schema change.
     pub new_homes: Vec<String>,
-    /// The keyspace has further shards, which stay as they are.
-    pub is_split: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +33,6 @@ impl Places {
         });
         Self {
             id: workflow.id,
-            is_split: workflow.is_split(),
             old_homes: schemas.to_vec(),
             new_homes: shards.unwrap_or_else(|| schemas.to_vec()),
         }
@@ -118,7 +115,6 @@ mod tests {
     fn a_switch_frees_a_name_before_it_takes_it() {
         let places = |new_homes: &[&str]| Places {
             id: 1,
-            is_split: false,
             old_homes: vec!["s".to_owned()],
             new_homes: Vec::from_iter(new_homes.iter().map(ToString::to_string)),
         };

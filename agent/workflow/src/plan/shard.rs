@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
     use crate::plan::{
-        layout::compile,
+        layout::{Extent, compile},
         table::{Name, joined, tests::table},
     };
 
@@ -104,7 +104,7 @@ mod tests {
             ranges: KeyRange::split(schemas.len() as u16),
             schemas: schemas.chars().map(String::from).collect(),
             is_new,
-            is_split: false,
+            extent: Extent::Keyspace,
         })
     }
 

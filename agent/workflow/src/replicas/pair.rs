@@ -8,8 +8,8 @@ use vt_client::Row;
 
 use crate::{
     error::{Error, Result},
+    frame::session::Session,
     plan::table::literal,
-    run::session::Session,
 };
 
 const LAG_SECONDS_MAX: u64 = 60;

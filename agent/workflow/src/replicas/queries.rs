@@ -7,11 +7,11 @@ use vt_planner::sharding::Column;
 use vt_sql::base_table::NOT_A_VIEW;
 
 use crate::{
+    frame::session::text,
     plan::{
         key::Key,
         table::{Name, Table, joined, quoted, type_name},
     },
-    run::session::text,
 };
 
 /// How many rows of a table are named.

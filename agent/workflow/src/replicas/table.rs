@@ -15,12 +15,12 @@ use super::{
 };
 use crate::{
     error::{Error, Result},
+    frame::session::{number, text},
     plan::{
         key::Key,
         table::{Name, literal},
         throttle::next_chunk_rows,
     },
-    run::session::{number, text},
 };
 
 const FIRST_ROWS: u64 = 100;

@@ -16,6 +16,7 @@ use crate::{
     event::Now,
     log::{
         apply::{CHANGES_MAX, COMMAND_EVENTS_MAX},
+        checks::check_limits,
         codec,
         command::{Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
         refusal::Refusal,
@@ -24,7 +25,7 @@ use crate::{
     },
 };
 
-use super::{refuse, vschema::check_limits};
+use super::refuse;
 
 /// Length of a table's name: that of MySQL.
 const TABLE_NAME_LENGTH_MAX: usize = 64;

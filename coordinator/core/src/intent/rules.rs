@@ -12,10 +12,11 @@ use vt_proto::{
 };
 use vt_vschema::{RoutingRule, TableName, Vschema};
 
-use super::{command, known_keyspace, refuse, vschema::new_errors, whole};
+use super::{command, known_keyspace, refuse, whole};
 use crate::{
     event::Now,
     log::{
+        checks::new_errors,
         command::{Change, Command, RecordKey, RecordValue},
         refusal::Refusal,
         state::State,

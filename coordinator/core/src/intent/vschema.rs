@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::{audit::EventKind, epoch::Revision, ids::KeyspaceName, topology::VschemaTable};
 use vt_sql::LexOptions;
-use vt_vschema::{AlterVschema, Finding, Keyspace, Vschema, limits};
+use vt_vschema::{AlterVschema, Finding, Keyspace, limits};
 
 use super::{command, event, known_keyspace, refuse, whole};
 use crate::{
     event::Now,
     log::{
         audit::shorten,
+        checks::{check_limits, new_errors},
         command::{Change, Command, RecordKey, RecordValue},
         refusal::Refusal,
         state::State,
@@ -183,48 +184,6 @@ fn check<'a>(
         [] => Ok(()),
         findings => Err(refused(keyspace, findings)),
     }
-}
-
-/// `after` has all parts that the vschema would have, and `given` the new ones. A vschema that was built beyond the
-/// limits in small steps may still be changed, as long as it does not grow.
-pub(super) fn check_limits(
-    state: &State,
-    keyspace: &KeyspaceName,
-    after: &BTreeMap<&str, &str>,
-    given: &[(String, String)],
-) -> Result<(), Refusal> {
-    fn size<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> (usize, usize) {
-        parts.fold((0, 0), |(tables, bytes), (name, spec)| {
-            (
-                tables + usize::from(name != BESIDES),
-                bytes + name.len() + spec.len(),
-            )
-        })
-    }
-    let invalid =
-        |error: limits::Exceeded| Refusal::invalid(format!("keyspace {keyspace}: {error}"));
-    let (tables, bytes) = size(after.iter().map(|(name, spec)| (*name, *spec)));
-    let (tables_before, bytes_before) = size(parts(state, keyspace));
-    if tables > tables_before || bytes > bytes_before {
-        limits::check_size(tables, bytes).map_err(invalid)?;
-    }
-    for (name, spec) in given {
-        // A table stands in the object `tables` of the document.
-        limits::check_depth(spec, if name == BESIDES { 0 } else { 2 }).map_err(invalid)?;
-    }
-    Ok(())
-}
-
-/// What a change breaks between keyspaces. An error that was there before must not keep people from changing something else.
-pub(super) fn new_errors(before: &Vschema, after: &Vschema) -> Vec<Finding> {
-    let mut findings = after.check();
-    findings.retain(Finding::is_error);
-    if !findings.is_empty() {
-        let known = before.check();
-        let known: BTreeSet<_> = known.iter().map(|it| (&it.place, &it.message)).collect();
-        findings.retain(|it| !known.contains(&(&it.place, &it.message)));
-    }
-    findings
 }
 
 /// A table whose rows belong into other shards by the new document.

@@ -1,28 +1,18 @@
 //! Requests that start and steer workflows, and the refusals that keep other requests out of their way.
 
-mod layout;
-pub mod moves;
-mod split;
-mod tables;
-
-use std::collections::BTreeSet;
-
 use vt_proto::{
     audit::EventKind,
     ids::KeyspaceName,
-    keyrange::KeyRange,
-    topology::{SchemaChangeStatus, Shard},
+    topology::SchemaChangeStatus,
     wire::WorkflowAction as Action,
     workflow::{Kind, Pace, Phase, Workflow},
 };
 use vt_sql::{
     LexOptions,
-    ddl::{AlterSettings, NameCase, TableChange, changed_tables},
+    ddl::{NameCase, changed_tables},
 };
 
-pub(super) use layout::switch_of;
-
-use super::{TEXT_BYTES_MAX, command, known_keyspace, missing, refuse, whole};
+use super::{command, known_keyspace, missing, refuse, whole};
 use crate::{
     event::Now,
     health::Health,
@@ -32,7 +22,7 @@ use crate::{
         state::State,
     },
     schema::unproven,
-    workflow::{self, Situation},
+    workflow::{self, Situation, kinds},
 };
 
 /// Each takes a process, two connections and a reader of the binary log on its primaries.
@@ -52,44 +42,29 @@ pub struct Request {
 pub fn draft(
     state: &State,
     keyspace: &KeyspaceName,
-    mut kind: Kind,
+    kind: Kind,
     now: Now,
 ) -> Result<Workflow, Refusal> {
     known_keyspace(state, keyspace)?;
-    match &mut kind {
-        Kind::AlterTable { table, statement } => {
-            if statement.len() > TEXT_BYTES_MAX {
-                return refuse(format!(
-                    "the statement has {} bytes, but the limit for an online schema change is {TEXT_BYTES_MAX}",
-                    statement.len()
-                ));
-            }
-            let (_, statement) = AlterSettings::detach(statement);
-            let change = TableChange::parse(statement, &LexOptions::default());
-            let is_own =
-                |it: &TableChange| it.schema.as_ref().is_none_or(|it| it == keyspace.as_str());
-            let Some(change) = change.filter(is_own) else {
-                return refuse(format!(
-                    "the statement is not one ALTER TABLE, CREATE INDEX or DROP INDEX for a table of {keyspace}"
-                ));
-            };
-            vt_sql::check_change([statement], keyspace.as_str())
-                .map_err(|error| Refusal::invalid(error.to_string()))?;
-            *table = change.table;
-        }
-        Kind::ShardKeyspace(sharding) if sharding.is_split => {
-            split::resolve(state, keyspace, sharding)?
-        }
-        Kind::ShardKeyspace(sharding) => layout::resolve(state, keyspace, sharding)?,
-        Kind::MoveShards(moved) if !moved.is_of_shards() => {
-            tables::resolve(state, keyspace, moved)?
-        }
-        Kind::MoveShards(moved) => moves::resolve(state, keyspace, moved)?,
-    }
+    let kind = kinds::of(&kind).accept(state, keyspace)?;
     let id = state.workflows.keys().next_back().map_or(1, |id| id + 1);
     let workflow = Workflow::new(id, keyspace.clone(), kind, now.unix_ms);
-    layout::check(state, &workflow)?;
+    if workflow.layout(true).is_some() {
+        // The switch has to fit into one commit.
+        whole(switch_of(state, &workflow))?;
+    }
     Ok(workflow)
+}
+
+/// A command of the size that the workflow's switch will have.
+pub(super) fn switch_of(state: &State, workflow: &Workflow) -> Command {
+    let switched = Workflow {
+        switched: true,
+        ..workflow.clone()
+    };
+    let mut changes = workflow::changes(state, switched);
+    changes.push(Change::delete(Default::default(), RecordKey::Workflow(0)));
+    Command::new(String::new(), changes, Vec::new())
 }
 
 /// Refuses a workflow that must not run now.
@@ -108,13 +83,8 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         return Err(busy(&other.name()));
     }
     check_label(state, &new.label)?;
-    if state
-        .workflows
-        .values()
-        .filter(|it| !it.value.is_finished())
-        .count()
-        >= RUNNING_MAX
-    {
+    let all = state.workflows.values();
+    if all.filter(|it| !it.value.is_finished()).count() >= RUNNING_MAX {
         return refuse(format!(
             "{RUNNING_MAX} workflows are running: complete or cancel one first; see `vtctl workflow list`"
         ));
@@ -129,15 +99,12 @@ pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(),
         return refuse(reason);
     }
     let sets = workflow::sets(state, new);
-    let mut tablets = sets
-        .iter()
-        .flat_map(|it| state.tablets_of(it))
-        .map(|it| &it.value.alias);
-    match tablets.find(|it| {
-        health
-            .get(it)
-            .is_some_and(|it| it.report.workflows.is_none())
-    }) {
+    let tablets = sets.iter().flat_map(|it| state.tablets_of(it));
+    let mut reports = tablets.filter_map(|it| Some(&health.get(&it.value.alias)?.report));
+    match reports
+        .find(|it| it.workflows.is_none())
+        .map(|it| &it.tablet.alias)
+    {
         Some(alias) => refuse(format!(
             "the agent of {alias} is too old for workflows: upgrade it"
         )),
@@ -163,28 +130,6 @@ fn check_label(state: &State, label: &str) -> Result<(), Refusal> {
     }
 }
 
-/// The keyspace's shards within these ranges, in their order.
-fn shards_within<'a>(
-    state: &'a State,
-    keyspace: &'a KeyspaceName,
-    ranges: &[KeyRange],
-) -> Result<Vec<&'a Shard>, Refusal> {
-    let all = Vec::from_iter(state.shards_in(keyspace).map(|it| &it.value));
-    let mut chosen = BTreeSet::new();
-    for range in ranges {
-        let (from, to) = range.short_bounds();
-        let first = all.iter().position(|it| it.range.short_bounds().0 == from);
-        let last = all.iter().position(|it| it.range.short_bounds().1 == to);
-        let Some((first, last)) = first.zip(last) else {
-            return refuse(format!(
-                "the range {range} does not begin and end with a shard of {keyspace}: see `vtctl shard list {keyspace}`"
-            ));
-        };
-        chosen.extend(first..=last);
-    }
-    Ok(chosen.into_iter().map(|it| all[it]).collect())
-}
-
 fn busy(name: &str) -> Refusal {
     Refusal::invalid(format!(
         "workflow {name} is under way: complete or cancel it first; see `vtctl workflow show {name}`"
@@ -194,12 +139,18 @@ fn busy(name: &str) -> Refusal {
 pub fn start(
     state: &State,
     health: &Health,
-    mut new: Workflow,
+    new: Workflow,
     request_id: &str,
     now: Now,
 ) -> Result<Command, Refusal> {
     check_start(state, health, &new)?;
-    let closed = moves::begin(state, health, &mut new, now)?;
+    let situation = Situation {
+        state,
+        health,
+        now,
+        workflow: &new,
+    };
+    let (new, closed) = kinds::of(&new.kind).begin(situation)?;
     let event = workflow::event(&new, now, EventKind::WorkflowStarted, "was started");
     let is_superseded = |it: &&Workflow| it.table() == new.table() && it.phase == Phase::Running;
     let superseded = workflow::unfinished(state, &new.keyspace)
@@ -292,11 +243,11 @@ fn changed(
 ) -> Result<(Workflow, &'static str), String> {
     let mut next = situation.workflow.clone();
     let reports = situation.reports();
-    let is_split = reports
+    let is_half_switched = reports
         .iter()
         .flatten()
         .any(|it| it.switched == Some(!next.switched));
-    moves::check_action(situation.state, &next, request.action)?;
+    kinds::of(&next.kind).check_action(situation, request.action)?;
     waive_verification(&mut next, request)?;
     let what = match request.action {
         Action::Switch | Action::Back | Action::Diff if let Some(error) = &next.error => {
@@ -304,7 +255,7 @@ fn changed(
         }
         Action::Switch | Action::Back => {
             let is_there = next.switched == (request.action == Action::Switch);
-            if is_there && !is_split {
+            if is_there && !is_half_switched {
                 return Err(if next.switched {
                     "has switched already"
                 } else {
@@ -335,7 +286,7 @@ fn changed(
             let is_known = reports.is_some_and(|all| all.iter().all(|it| it.switched.is_some()));
             let is_spread =
                 next.as_move().is_none() && workflow::sets(situation.state, &next).len() > 1;
-            if is_spread && (is_split || !is_known) {
+            if is_spread && (is_half_switched || !is_known) {
                 return Err("may have switched on some replica sets only: see that all primaries report, and try again".to_owned());
             }
             (next.phase, next.switch_wanted, next.force) = (Phase::Cleaning, false, request.force);

@@ -1,26 +1,19 @@
 //! A workflow as operators see it: one word for its state, its progress over all replica sets, and what it waits for.
 
 use vt_proto::{
-    moves::CloneStage,
     topology::Shard,
     wire::{ShardUsage, SwitchVerification, WorkflowReport, WorkflowStep as Step, WorkflowView},
-    workflow::{Phase, Workflow},
+    workflow::{Phase, Workflow, WorkflowState},
 };
 
-use super::{Situation, awaited_backup};
+use super::{kinds, situation::Situation};
 use crate::{health::Health, log::state::State};
 
 /// The newest workflow of this name, or else the one with this id.
 pub fn find<'a>(state: &'a State, name: &str) -> Option<&'a Workflow> {
     let mut all = state.workflows.values().map(|it| &it.value);
-    let by_id = || {
-        Some(
-            &state
-                .workflows
-                .get(&name.trim_start_matches('#').parse().ok()?)?
-                .value,
-        )
-    };
+    let id = name.trim_start_matches('#').parse().ok();
+    let by_id = || Some(&state.workflows.get(&id?)?.value);
     all.rfind(|it| it.name() == name || it.table().is_none() && it.keyspace.as_str() == name)
         .or_else(by_id)
 }
@@ -65,19 +58,9 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
     } else if reports.is_empty() && !workflow.is_finished() {
         progress.waits_for = "a primary has not reported yet".to_owned();
     }
-    let clone = workflow
-        .as_move()
-        .filter(|it| it.clone_stage != CloneStage::None);
-    // The copy that a move has left behind is brought up to date only on request.
-    let is_at_rest =
-        workflow.as_move().is_some() && !workflow.switches.is_empty() && !workflow.switch_wanted;
-    if let Some(moved) = clone {
-        let obstacle = situation.clone_obstacle(moved);
-        progress.waits_for = obstacle
-            .filter(|_| moved.clone_stage == CloneStage::Replicating)
-            .unwrap_or_default();
-    } else if is_at_rest && workflow.phase == Phase::Running {
-        progress.waits_for = awaited_backup(situation.state, workflow).unwrap_or_default();
+    let status = kinds::of(&workflow.kind).status(situation);
+    if let Some((_, waits_for)) = &status {
+        progress.waits_for.clone_from(waits_for);
     }
     if progress.verification() == SwitchVerification::Running {
         progress.waits_for = format!(
@@ -86,41 +69,37 @@ pub fn view(situation: Situation<'_>) -> WorkflowView {
         );
     }
     let state = match (workflow.phase, workflow.switched) {
-        (Phase::Finished, true) => "completed",
-        (Phase::Finished, false) => "cancelled",
-        _ if workflow.is_unverified() => "stopped",
-        (Phase::Cleaning, true) => "completing",
-        (Phase::Cleaning, false) => "cancelling",
-        (Phase::Switching, _) => "switching",
-        _ if workflow.error.is_some() => "stopped",
-        _ if clone.is_some() => "cloning",
-        _ if progress.step() == Step::Comparing => "comparing",
-        (_, false) if is_at_rest => "switched back",
-        (_, true) => "switched",
-        _ if progress.step() == Step::Copying => "copying",
-        _ if progress.step() == Step::Preparing => "preparing",
-        _ if is_copied && progress.waits_for.is_empty() => "ready",
-        _ => "catching up",
+        (Phase::Finished, true) => WorkflowState::Completed,
+        (Phase::Finished, false) => WorkflowState::Cancelled,
+        _ if workflow.is_unverified() => WorkflowState::Stopped,
+        (Phase::Cleaning, true) => WorkflowState::Completing,
+        (Phase::Cleaning, false) => WorkflowState::Cancelling,
+        (Phase::Switching, _) => WorkflowState::Switching,
+        _ if workflow.error.is_some() => WorkflowState::Stopped,
+        _ if progress.step() == Step::Comparing => WorkflowState::Comparing,
+        _ if let Some((state, _)) = status => state,
+        (_, true) => WorkflowState::Switched,
+        _ if progress.step() == Step::Copying => WorkflowState::Copying,
+        _ if progress.step() == Step::Preparing => WorkflowState::Preparing,
+        _ if is_copied && progress.waits_for.is_empty() => WorkflowState::Ready,
+        _ => WorkflowState::CatchingUp,
     };
     WorkflowView {
         name: workflow.name(),
         workflow: Some(workflow.clone().into()),
-        state: state.to_owned(),
+        state: state.to_string(),
         progress: Some(progress),
     }
 }
 
 /// A shard's size and load, as its primary has last reported them.
 pub fn shard_usage<'a>(state: &State, health: &'a Health, shard: &Shard) -> Option<&'a ShardUsage> {
-    let primary = state
-        .replica_sets
-        .get(&shard.replica_set)?
-        .value
-        .primary
+    let set = &state.replica_sets.get(&shard.replica_set)?.value;
+    let reports = health
+        .get(set.primary.as_ref()?)?
+        .report
+        .workflows
         .as_ref()?;
-    let (reports, schema) = (
-        health.get(primary)?.report.workflows.as_ref()?,
-        shard.schema_name(),
-    );
+    let schema = shard.schema_name();
     reports.shards.iter().find(|it| it.schema == schema)
 }

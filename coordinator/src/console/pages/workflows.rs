@@ -46,9 +46,7 @@ pub fn page(view: &View<'_>) -> Page {
             td { (link("keyspace", &workflow.keyspace)) }
             td { @match &workflow.kind {
                 Kind::AlterTable { statement: text, .. } => (statement(&view.sql(text))),
-                Kind::ShardKeyspace(split) if split.is_split => { "Replace " (split.shards_before.len()) " shards by " (split.shards) },
-                Kind::ShardKeyspace(sharding) => { "Divide into " (sharding.shards) " shards" },
-                Kind::MoveShards(moved) => (moved.text()),
+                other => (other),
             } }
             td { (time(workflow.created_ms)) }
             td { (shown.state) }

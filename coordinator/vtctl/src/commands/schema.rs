@@ -280,8 +280,7 @@ impl Run<'_> {
         output::note(&format!(
             "workflow {name} copies the table; `vtctl workflow cancel {name}` cancels the change"
         ));
-        let is_done =
-            |it: &Workflow| *no_wait || it.record.switched || *postpone && it.state == "ready";
+        let is_done = |it: &Workflow| *no_wait || it.record.switched || *postpone && it.is_ready();
         match workflow::wait_settled(&mut self.client, self.global, &id, is_done)
             .await?
             .record

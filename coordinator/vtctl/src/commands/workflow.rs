@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand, ValueEnum};
 use vt_proto::wire::{
     ChangeWorkflowRequest, ListWorkflowsRequest, StartWorkflowRequest, StartWorkflowResponse,
-    WorkflowAction as Action, WorkflowPace,
+    SwitchVerification, WorkflowAction as Action, WorkflowPace,
 };
+use vt_proto::workflow::{Phase, WorkflowState};
 
 pub use self::start::Start;
 use crate::{
@@ -229,12 +230,7 @@ pub async fn wait(
         if is_done(&workflow) {
             return Ok(workflow);
         }
-        if let Some(error) = workflow
-            .record
-            .error
-            .as_ref()
-            .filter(|_| workflow.state == "stopped")
-        {
+        if let (Some(error), WorkflowState::Stopped) = (&workflow.record.error, &workflow.state) {
             let failure = Failure::new(
                 Kind::Failed,
                 format!("workflow {name} has stopped: {error}"),
@@ -283,7 +279,10 @@ async fn switch(
         return Ok(settled(client, &name).await?);
     };
     // A switch must not surprise somebody who was told that it failed.
-    let now = wait(client, &name, limit, |it| it.state != "switching").await?;
+    let now = wait(client, &name, limit, |it| {
+        it.state != WorkflowState::Switching
+    })
+    .await?;
     if has_switched(&now) {
         return Ok(settled(client, &name).await?);
     }
@@ -302,7 +301,7 @@ pub async fn settled(client: &mut Client, name: &str) -> Result<Workflow, Failur
     let began = Instant::now();
     let is_settled = |it: &Workflow| {
         let is_quiet = it.waits_for.is_none() || began.elapsed() > Duration::from_secs(2);
-        is_quiet && it.verification != Some("failed")
+        is_quiet && it.verification != SwitchVerification::Failed
     };
     wait(client, name, None, is_settled).await
 }
@@ -339,7 +338,7 @@ async fn finish(
     let (name, force) = (&arguments.name.name, arguments.force);
     let before = fetch(client, name).await?;
     let id = before.record.id.to_string();
-    let is_repeated = ["cleaning", "finished"].contains(&before.record.phase.as_str())
+    let is_repeated = matches!(before.phase, Phase::Cleaning | Phase::Finished)
         && before.record.switched == (action == Action::Complete);
     if !is_repeated || force && !before.is_finished() {
         // The primaries would wait too, but this keeps the way back open.
@@ -348,7 +347,7 @@ async fn finish(
         }
         if !force
             && before.record.moved.is_some()
-            && before.state == "switched"
+            && before.state == WorkflowState::Switched
             && action == Action::Complete
         {
             // The new replica set may be taking its first backup.
@@ -367,7 +366,7 @@ async fn finish(
         .await?;
     }
     let limit = Some(global.timeout_or(STEP_TIMEOUT));
-    let has_ended = |it: &Workflow| it.record.phase != "cleaning";
+    let has_ended = |it: &Workflow| it.phase != Phase::Cleaning;
     let after = loop {
         let now = wait(client, &id, limit, |it| {
             has_ended(it) || !force && it.is_unverified()

@@ -1,10 +1,10 @@
 //! Workflows as `vtctl workflow` shows them.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use vt_proto::{
     text::{bytes_text, duration_text},
-    wire::{self, SwitchVerification, workflow::Kind},
-    workflow::{UNVERIFIED, progress_text},
+    wire::{self, SwitchVerification as Verification, workflow::Kind},
+    workflow::{Phase, UNVERIFIED, WorkflowState, progress_text},
 };
 
 use crate::{output, when};
@@ -12,7 +12,10 @@ use crate::{output, when};
 #[derive(Clone, Debug, Serialize)]
 pub struct Workflow {
     pub name: String,
-    pub state: String,
+    #[serde(serialize_with = "as_word")]
+    pub state: WorkflowState,
+    #[serde(skip)]
+    pub phase: Phase,
     #[serde(flatten)]
     pub record: Record,
     pub rows_done: u64,
@@ -26,7 +29,8 @@ pub struct Workflow {
     /// The last requested comparison has found the tables equal.
     pub compared: bool,
     /// Of the last switch.
-    pub verification: Option<&'static str>,
+    #[serde(serialize_with = "as_optional_word")]
+    pub verification: Verification,
     #[serde(skip)]
     pub progress: String,
 }
@@ -64,6 +68,18 @@ pub struct Moved {
 
 fn unless_empty(text: String) -> Option<String> {
     Some(text).filter(|it| !it.is_empty())
+}
+
+fn as_word<S: Serializer>(state: &WorkflowState, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_str(state)
+}
+
+fn verification_word(it: Verification) -> Option<String> {
+    (it != Verification::None).then(|| format!("{it:?}").to_lowercase())
+}
+
+fn as_optional_word<S: Serializer>(it: &Verification, out: S) -> Result<S::Ok, S::Error> {
+    verification_word(*it).serialize(out)
 }
 
 impl From<wire::Workflow> for Record {
@@ -140,23 +156,20 @@ impl Record {
 
 impl From<wire::WorkflowView> for Workflow {
     fn from(view: wire::WorkflowView) -> Self {
-        let progress = progress_text(&view);
+        let (state, progress) = (view.state(), progress_text(&view));
         let (record, report) = (
             view.workflow.unwrap_or_default(),
             view.progress.unwrap_or_default(),
         );
         Self {
             name: view.name,
-            state: view.state,
+            state,
+            phase: record.phase(),
             compared: report.diff == record.diff,
-            verification: match report.verification() {
-                _ if record.error.starts_with(UNVERIFIED) => Some("failed"),
-                SwitchVerification::None => None,
-                SwitchVerification::Running => Some("running"),
-                SwitchVerification::Passed => Some("passed"),
-                SwitchVerification::Interrupted => Some("interrupted"),
-                SwitchVerification::Rechecked => Some("rechecked"),
-                SwitchVerification::Failed => Some("failed"),
+            verification: if record.error.starts_with(UNVERIFIED) {
+                Verification::Failed
+            } else {
+                report.verification()
             },
             record: record.into(),
             rows_done: report.rows_done,
@@ -173,14 +186,19 @@ impl From<wire::WorkflowView> for Workflow {
 
 impl Workflow {
     pub fn is_finished(&self) -> bool {
-        self.record.phase == "finished"
+        self.phase == Phase::Finished
+    }
+
+    /// It can switch at once.
+    pub fn is_ready(&self) -> bool {
+        self.state == WorkflowState::Ready
     }
 
     /// Its last switch is being verified, or has failed that.
     pub fn is_unverified(&self) -> bool {
         match self.verification {
-            Some("interrupted") => self.record.phase == "cleaning",
-            other => matches!(other, Some("running" | "failed")),
+            Verification::Interrupted => self.phase == Phase::Cleaning,
+            other => matches!(other, Verification::Running | Verification::Failed),
         }
     }
 
@@ -206,26 +224,27 @@ impl Workflow {
     }
 
     pub fn next_step(&self) -> Option<String> {
+        use WorkflowState::{Ready, Stopped, Switched, SwitchedBack};
         let name = &self.name;
-        Some(match (self.state.as_str(), self.record.switched) {
-            ("stopped", switched) if self.verification == Some("failed") => format!(
+        Some(match (&self.state, self.record.switched) {
+            (Stopped, switched) if self.verification == Verification::Failed => format!(
                 "repair the rows; then `vtctl workflow {} {} --force` drops the tables that are not in use",
                 if switched { "complete" } else { "cancel" },
                 self.record.id
             ),
-            ("stopped", false) => {
+            (Stopped, false) => {
                 format!("`vtctl workflow resume {name}`, or `vtctl workflow cancel {name}`")
             }
-            ("stopped", true) => {
+            (Stopped, true) => {
                 format!("`vtctl workflow resume {name}`, or `vtctl workflow complete {name}`")
             }
-            ("ready" | "switched back", _) if !self.record.switch_wanted => {
+            (Ready | SwitchedBack, _) if !self.record.switch_wanted => {
                 format!("`vtctl workflow switch {name}`, or `vtctl workflow cancel {name}`")
             }
-            ("switched", _) if let Some(Moved { from, .. }) = &self.record.moved => format!(
+            (Switched, _) if let Some(Moved { from, .. }) = &self.record.moved => format!(
                 "`vtctl workflow complete {name}` drops the copy on {from}; until then `vtctl workflow back {name}` returns to it"
             ),
-            ("switched", _) => format!(
+            (Switched, _) => format!(
                 "`vtctl workflow complete {name}` drops the old tables; until then `vtctl workflow back {name}` returns to them"
             ),
             _ => return None,
@@ -234,7 +253,7 @@ impl Workflow {
 
     pub fn text(&self) -> String {
         let record = &self.record;
-        let is_running = record.phase == "running" && record.error.is_none();
+        let is_running = self.phase == Phase::Running && record.error.is_none();
         let items = [
             (
                 "workflow",
@@ -242,7 +261,7 @@ impl Workflow {
             ),
             ("change", record.change()),
             ("started", Some(when::text(record.created_ms))),
-            ("state", Some(self.state.clone())),
+            ("state", Some(self.state.to_string())),
             ("progress", unless_empty(self.progress.clone())),
             (
                 "size",
@@ -266,7 +285,7 @@ impl Workflow {
                 self.locked_ms
                     .map(|it| format!("locked the tables for {}", duration_text(it))),
             ),
-            ("verification", self.verification.map(str::to_owned)),
+            ("verification", verification_word(self.verification)),
             ("error", record.error.clone()),
             ("next", self.next_step()),
         ];
@@ -292,7 +311,7 @@ pub fn table(workflows: &[Workflow]) -> String {
         [
             it.record.id.to_string(),
             it.name.clone(),
-            it.state.clone(),
+            it.state.to_string(),
             it.progress.clone(),
             note.cloned().unwrap_or_default(),
         ]

@@ -284,9 +284,9 @@ fn target(workflow: &Workflow) -> &String {
 }
 
 fn shown(workflow: &Workflow) -> Value {
+    use vt_proto::workflow::WorkflowState::{Ready, SwitchedBack, Switching};
     let record = &workflow.record;
-    let is_copied = record.switched
-        || ["ready", "switching", "switched back"].contains(&workflow.state.as_str());
+    let is_copied = record.switched || matches!(workflow.state, Ready | Switching | SwitchedBack);
     let (state, message) = match &record.error {
         Some(error) => ("Error", error.clone()),
         None if workflow.is_finished() => ("Stopped", workflow.line()),

@@ -61,7 +61,6 @@ impl Log {
         (flow.sources, flow.targets) = (vec![source], vec![Name::new("copy", "t")]);
         let places = Places {
             id: 7,
-            is_split: false,
             old_homes: vec!["s".to_owned()],
             new_homes: vec!["s".to_owned()],
         };

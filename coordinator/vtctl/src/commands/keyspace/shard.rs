@@ -84,7 +84,7 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
     }
     let id = answer.id.to_string();
     let is_done = |it: &crate::views::workflow::Workflow| {
-        arguments.no_wait || it.record.switched || !arguments.switch && it.state == "ready"
+        arguments.no_wait || it.record.switched || !arguments.switch && it.is_ready()
     };
     let workflow = workflow::wait_settled(client, global, &id, is_done).await?;
     workflow::print(global, &workflow)

@@ -47,7 +47,7 @@ impl Start {
         let answer = super::start(global, request).await?;
         if !self.dry_run {
             let is_done = |it: &Workflow| {
-                self.no_wait || it.record.switched || self.postpone && it.state == "ready"
+                self.no_wait || it.record.switched || self.postpone && it.is_ready()
             };
             let workflow = super::wait_settled(
                 &mut global.client()?,

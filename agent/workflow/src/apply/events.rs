@@ -1,0 +1,61 @@
+//! Copies tables to another replica set, and replays their row events there. The primary of each runs [`work`]. The one
+//! that serves the tables is the *giver*, and the other is the *taker*; a switch exchanges the roles.
+
+mod check;
+mod control;
+mod copy;
+mod follower;
+mod giver;
+pub mod job;
+mod large_rows;
+pub mod parking;
+mod programs;
+mod schemas;
+mod taker;
+pub mod usage;
+mod verification;
+
+use std::time::Duration;
+
+use vt_proto::wire::{WorkflowInput, WorkflowStep};
+
+pub use self::check::check;
+use self::job::{Job, MoveKind};
+use crate::error::{Error, Result};
+use crate::frame::process::{Process, peer_address};
+use crate::frame::session::Session;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(300);
+
+pub async fn work(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
+    process.retry_pause = RETRY_PAUSE;
+    match Box::pin(give_or_take(process, kind)).await {
+        // No order follows `complete` or `cancel`, so nothing could resume them.
+        Err(error) if process.report.step() == WorkflowStep::Cleaning => {
+            let message = error.message(&process.report, &process.inputs.borrow());
+            Err(Error::Temporary(message))
+        }
+        ended => ended,
+    }
+}
+
+/// Returns when the role changes.
+async fn give_or_take(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
+    // An error must be reported under the present order.
+    Job::take(process, Default::default())?;
+    let case = Session::open(&process.server).await?.name_case().await?;
+    let job = Job::take(process, case)?;
+    if job.is_giver {
+        return giver::give(process, kind, job).await;
+    }
+    // The connections to a primary that was replaced may hang for long.
+    let mut inputs = process.inputs.clone();
+    let known = peer_address(&inputs.borrow());
+    let is_replaced = |it: &WorkflowInput| {
+        known.is_some() && peer_address(it).is_some_and(|it| Some(it) != known)
+    };
+    tokio::select! {
+        ended = Box::pin(taker::take(process, kind, job)) => ended,
+        _ = async { inputs.wait_for(is_replaced).await.is_ok() } => Ok(()),
+    }
+}

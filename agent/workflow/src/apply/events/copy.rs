@@ -1,0 +1,309 @@
+//! Copies the rows of the shards from the giver, each shard from one snapshot whose position is known exactly.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use vt_backup::{
+    RowCopy, definition,
+    tables::{Column, Table},
+};
+use vt_client::within;
+use vt_proto::{
+    gtid::GtidSet,
+    wire::WorkflowStep as Step,
+    workflow::{Mark, Pace},
+};
+use vt_sql::base_table::hold_tables;
+use vt_store::Progress;
+
+use super::{
+    control::{Control, IN_SERVER_ZONE, IN_UTC, SETTINGS},
+    job::{Job, MoveKind},
+};
+use crate::error::{Error, LOCK_WAIT_TIMEOUT, Result};
+use crate::frame::process::Process;
+use crate::frame::session::Session;
+use crate::plan::replay::parked_name;
+use crate::plan::table::{Name, joined, list};
+
+const REPLICA_LAG_MS_MAX: u64 = 1_000;
+const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
+const DELETED_ROWS_MAX: u64 = 1_000;
+const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
+
+/// Under this name the control table has the position of a shard's finished copy.
+pub fn copied(schema: &str) -> String {
+    format!("copied {schema}")
+}
+
+pub fn copy_of(table: &Table, schema: &str, is_parked: bool) -> Table {
+    let name = match is_parked {
+        true => parked_name(table.name.as_bytes()),
+        false => table.name.clone(),
+    };
+    Table {
+        schema: schema.to_owned(),
+        name,
+    }
+}
+
+/// A session at the giver.
+pub async fn open_source(process: &Process, job: &Job) -> Result<Session> {
+    let server = process.peer_server(&process.peer.reader)?;
+    let mut source = Session::with_settings(&server, SETTINGS).await?;
+    if source.name_case().await? != job.case {
+        return Err(Error::Stop("the two replica sets differ in lower_case_table_names: cancel the workflow, and move to a replica set with the same setting".to_owned()));
+    }
+    Ok(source)
+}
+
+/// Opens a snapshot in `reader`, and returns the transactions on these tables that it shows.
+///
+/// MySQL tells no snapshot's position, so the tables are locked for a moment.
+pub async fn open_snapshot(
+    reader: &mut Session,
+    locker: &mut Session,
+    tables: &[Table],
+) -> Result<GtidSet> {
+    let lock = |mode| {
+        format!(
+            "LOCK TABLES {} {mode}",
+            joined(tables, &format!(" {mode}, "))
+        )
+    };
+    if !tables.is_empty() {
+        match locker.run(&lock("READ")).await {
+            // New writers overtake a waiting read lock, but not a write lock.
+            Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+                locker.run(&lock("WRITE")).await?
+            }
+            locked => locked?,
+        };
+    }
+    reader
+        .run("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        .await?;
+    let position = locker.executed().await?;
+    locker.run("UNLOCK TABLES").await?;
+    Ok(position)
+}
+
+struct TableCopier<'a> {
+    process: &'a mut Process,
+    job: &'a mut Job,
+    control: &'a mut Control,
+    reader: Session,
+    locker: Session,
+    /// When this session began, and the rows that were copied before.
+    began: (Instant, u64),
+}
+
+/// False: an order has ended the copy.
+pub async fn copy_shards(
+    process: &mut Process,
+    kind: &impl MoveKind,
+    job: &mut Job,
+    control: &mut Control,
+) -> Result<bool> {
+    let (done, left): (Vec<_>, Vec<_>) = job
+        .pairs()
+        .into_iter()
+        .partition(|it| control.get(&copied(&it.0)).is_some());
+    if left.is_empty() {
+        return Ok(true);
+    }
+    let (mut reader, locker) = (
+        open_source(process, job).await?,
+        open_source(process, job).await?,
+    );
+    let (schemas, moves) = (list(&job.peer_schemas), job.has_table("table_name"));
+    let condition = format!("table_schema IN ({schemas}) AND {moves}");
+    let report = &mut process.report;
+    (report.rows_total, report.bytes_total) = reader.size_where(&condition).await?;
+    report.rows_done = report.rows_total * done.len() as u64 / job.schemas.len() as u64;
+    let began = (Instant::now(), report.rows_done);
+    let mut copier = TableCopier {
+        process,
+        job,
+        control,
+        reader,
+        locker,
+        began,
+    };
+    for (schema, source) in left {
+        if !copier.copy_shard(kind, &schema, &source).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl TableCopier<'_> {
+    async fn copy_shard(
+        &mut self,
+        kind: &impl MoveKind,
+        schema: &str,
+        source: &str,
+    ) -> Result<bool> {
+        self.process.begin(Step::Copying);
+        let tables = self.reader.served_tables(self.job, source).await?;
+        let own = &mut self.control.session;
+        kind.make_room(own, &mut self.reader, self.job, schema)
+            .await?;
+        self.create(schema, &tables).await?;
+        if self.job.parks() {
+            // Foreign keys follow a rename.
+            self.control.session.park_open_tables(self.job).await?;
+        }
+        let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
+        for table in &tables {
+            if !self
+                .copy_table(table, &copy_of(table, schema, self.job.parks()))
+                .await?
+            {
+                return Ok(false);
+            }
+        }
+        self.reader.run("COMMIT").await?;
+        self.control.set(&copied(schema), &position).await?;
+        Ok(true)
+    }
+
+    /// An INSERT computes generated columns again, so it needs the time zone in which the rows were written. Nothing
+    /// records that zone: the server's is tried first, and then UTC.
+    async fn copy_table(&mut self, table: &Table, copy: &Table) -> Result<bool> {
+        let described = self
+            .reader
+            .table(&Name::new(&table.schema, &table.name))
+            .await?;
+        if !described.computes_local_times() {
+            return self.copy_rows(table, copy).await;
+        }
+        let all = table.all_columns(&mut self.reader.connection).await?;
+        let given = table.columns(&mut self.reader.connection).await?;
+        for zone in [IN_SERVER_ZONE, IN_UTC] {
+            self.set_zone(zone).await?;
+            if !self.empty(copy).await? || !self.copy_rows(table, copy).await? {
+                return Ok(false);
+            }
+            self.set_zone(IN_UTC).await?;
+            if self.are_equal(table, copy, &all).await? {
+                return Ok(true);
+            }
+            // The servers' zones differ. In UTC the indexes of virtual columns would be wrong, which no comparison shows.
+            if !self.are_equal(table, copy, &given).await? {
+                break;
+            }
+        }
+        Err(Error::Stop(format!(
+            "a copy would change the generated columns of table {table}, which depend on the time zone: cancel the workflow, \
+             and move it by a clone. A copy needs one zone on both replica sets, and all rows written in that zone or all in UTC"
+        )))
+    }
+
+    async fn set_zone(&mut self, statement: &str) -> Result<()> {
+        self.reader.run(statement).await?;
+        self.control.session.run(statement).await.map(drop)
+    }
+
+    async fn are_equal(&mut self, table: &Table, copy: &Table, columns: &[Column]) -> Result<bool> {
+        let (original, copied) = tokio::try_join!(
+            table.digest(&mut self.reader.connection, columns),
+            copy.digest(&mut self.control.session.connection, columns)
+        )?;
+        Ok(original == copied)
+    }
+
+    async fn begin_writing(&mut self, copy: &Table) -> Result<()> {
+        self.control.begin().await?;
+        let hold = hold_tables([copy]);
+        self.control.session.run(&hold).await.map(drop)
+    }
+
+    /// TRUNCATE would also reset the AUTO_INCREMENT counter.
+    async fn empty(&mut self, copy: &Table) -> Result<bool> {
+        let sql = format!("DELETE FROM {copy} LIMIT {DELETED_ROWS_MAX}");
+        while self.wait_for_turn().await? {
+            self.begin_writing(copy).await?;
+            let count = self.control.session.run(&sql).await?;
+            self.control.session.run("COMMIT").await?;
+            self.process.report.rows_total += count;
+            if count < DELETED_ROWS_MAX {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn copy_rows(&mut self, table: &Table, copy: &Table) -> Result<bool> {
+        let columns = table.columns(&mut self.reader.connection).await?;
+        let mut rows = RowCopy::begin(
+            (&mut self.reader.connection, table),
+            (&mut self.control.session.connection, copy),
+            columns,
+        )
+        .await?;
+        while !rows.is_done {
+            if !self.wait_for_turn().await? {
+                return Ok(false);
+            }
+            self.begin_writing(copy).await?;
+            let (source, target) = (
+                &mut self.reader.connection,
+                &mut self.control.session.connection,
+            );
+            self.process.report.rows_done +=
+                rows.step(source, target, &Progress::default()).await?;
+            self.control.session.run("COMMIT").await?;
+        }
+        Ok(true)
+    }
+
+    async fn create(&mut self, schema: &str, tables: &[Table]) -> Result<()> {
+        let (id, own) = (self.job.workflow.id, &mut self.control.session);
+        for table in tables {
+            let columns = table.all_columns(&mut self.reader.connection).await?;
+            let definition =
+                definition::read(&mut self.reader.connection, table, &columns, true).await?;
+            let head = format!(
+                "{}CREATE TABLE {}",
+                Mark::Internal.comment(id),
+                copy_of(table, schema, false)
+            );
+            within(
+                CREATE_TIME_MAX,
+                own.connection
+                    .begin_query(&[head.as_bytes(), &definition].concat()),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_turn(&mut self) -> Result<bool> {
+        while self.job.renew(self.process)? {
+            let is_behind = self.process.inputs.borrow().replica_lag_ms >= REPLICA_LAG_MS_MAX;
+            let report = &mut self.process.report;
+            let why = match self.job.workflow.pace {
+                Pace::Paused => "its pace is `paused`",
+                _ if is_behind => "a replica of the new replica set is behind",
+                _ => "",
+            };
+            let (left, done) = (
+                report.rows_total.saturating_sub(report.rows_done),
+                report.rows_done - self.began.1,
+            );
+            report.remaining_ms = (self.began.0.elapsed().as_millis() as u64)
+                .saturating_mul(left)
+                .checked_div(done);
+            report.set_step(Step::Copying);
+            why.clone_into(&mut report.waits_for);
+            self.process.publish();
+            if why.is_empty() {
+                return Ok(true);
+            }
+            sleep(THROTTLE_PAUSE).await;
+        }
+        Ok(false)
+    }
+}

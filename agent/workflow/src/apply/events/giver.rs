@@ -1,0 +1,105 @@
+//! The primary that serves the shards. They are closed during a switch, and open under every other order.
+//!
+//! It never opens them by itself, because it cannot know whether the coordinator has switched.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+use vt_proto::wire::WorkflowStep as Step;
+
+use super::{
+    control::{Control, SETTINGS},
+    job::{Job, MoveKind},
+    parking,
+    verification::verify,
+};
+use crate::error::{LOCK_WAIT_TIMEOUT, Result};
+use crate::frame::blockers::{blocked_by, blockers_query, kill};
+use crate::frame::process::Process;
+use crate::frame::{session::Session, state::state_schema};
+
+/// Closing a schema waits for its own commit, so several run at once.
+const SESSIONS_MAX: usize = 8;
+/// Routers get the order to hold statements at about the same time.
+const HOLD_TIME: Duration = Duration::from_millis(10);
+/// Open transactions get so long to end, and so long if the switch may kill them.
+const DRAIN_TIME: Duration = Duration::from_millis(600);
+const DRAIN_TIME_FORCED: Duration = Duration::from_millis(200);
+const DRAIN_POLL: Duration = Duration::from_millis(3);
+
+pub async fn give(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> Result<()> {
+    let mut control = Control::open(&process.server, &job).await?;
+    control.session.create_counters(&job).await?;
+    let mut sessions = Vec::new();
+    for number in 0..job.schemas.len().min(SESSIONS_MAX) {
+        let mut session = Session::with_settings(&process.server, SETTINGS).await?;
+        session
+            .claim(&format!("{}#{number}", state_schema(job.workflow.id)))
+            .await?;
+        sessions.push(session);
+    }
+    let mut rename_ms = parking::rename_ms(&mut control.session, &job).await?;
+    loop {
+        process.report.diff = job.workflow.diff;
+        if job.is_switching() {
+            let began = Instant::now();
+            process.report.remaining_ms = Some(rename_ms);
+            process.publish();
+            control.note_switch(&job).await?;
+            match close(kind, &mut control.session, &mut sessions, &job).await? {
+                Some(failure) => process.report.switch_failure = failure,
+                None => process.report.closed_at = control.session.executed().await?.to_string(),
+            }
+            process.report.locked_ms = began.elapsed().as_millis() as u64;
+        } else {
+            kind.set_closed(&mut sessions, &job, false).await?;
+            rename_ms = parking::rename_ms(&mut control.session, &job).await?;
+        }
+        let may_go_on = Box::pin(verify(process, &job, &mut control)).await?;
+        if job.is_cleaning() && may_go_on {
+            process.begin(Step::Cleaning);
+            control.session.drop_state(job.workflow.id).await?;
+            drop(control);
+            process.begin(Step::Cleaned);
+            process.wait_for_order().await;
+            return Ok(());
+        }
+        process.begin(Step::Following);
+        process.wait_for_order().await;
+        if !job.renew(process)? {
+            return Ok(());
+        }
+    }
+}
+
+/// Closes the shards, or says who prevents that.
+///
+/// It first waits until nobody uses them. Otherwise a transaction could find its second shard closed while it holds its first.
+async fn close(
+    kind: &impl MoveKind,
+    helper: &mut Session,
+    sessions: &mut [Session],
+    job: &Job,
+) -> Result<Option<String>> {
+    let query = blockers_query(&job.schemas, &job.has_table("object_name"));
+    let (began, force) = (Instant::now(), job.workflow.force);
+    sleep(HOLD_TIME).await;
+    loop {
+        let users = helper.texts::<3>(&query).await?;
+        if users.is_empty() {
+            break;
+        } else if force && began.elapsed() >= DRAIN_TIME_FORCED {
+            kill(helper, &users).await;
+            break;
+        } else if began.elapsed() >= DRAIN_TIME {
+            return Ok(Some(blocked_by(&users)));
+        }
+        sleep(DRAIN_POLL).await;
+    }
+    match kind.set_closed(sessions, job, true).await {
+        Err(error) if error.code() == Some(LOCK_WAIT_TIMEOUT) => {
+            Ok(Some(blocked_by(&helper.texts(&query).await?)))
+        }
+        closed => closed.map(|()| None),
+    }
+}

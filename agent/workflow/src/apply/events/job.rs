@@ -1,0 +1,181 @@
+//! An order for a move, in the form that its steps use, and what they ask of its kind.
+
+use vt_proto::{
+    gtid::GtidSet,
+    moves::{Method, Move},
+    wire::{WorkflowCheckResult as Checked, WorkflowOrder, WorkflowReport},
+    workflow::{Mark, Phase, Workflow},
+};
+use vt_sql::ddl::NameCase;
+
+use crate::error::{Error, Result};
+use crate::frame::process::{Process, workflow_of};
+use crate::frame::session::Session;
+use crate::plan::table::list;
+
+/// What differs between the kinds of workflows that copy to another replica set. `source` is a session at the giver.
+pub trait MoveKind {
+    /// For the renames of a switch. Streams follow shards, but must end where a keyspace loses or gains tables.
+    const SWITCH_MARK: Mark;
+
+    /// Adds what this side finds before the move begins. `present` are the server's schemas.
+    async fn check(
+        &self,
+        session: &mut Session,
+        job: &Job,
+        present: &[String],
+        checked: &mut Checked,
+    ) -> Result<()>;
+
+    /// Leaves the taker's schema without the moving tables, also after a copy that was interrupted.
+    async fn make_room(
+        &self,
+        own: &mut Session,
+        source: &mut Session,
+        job: &Job,
+        schema: &str,
+    ) -> Result<()>;
+
+    /// For each schema, the taker's tables that have other names, except during a switch.
+    async fn parked_tables(&self, source: &mut Session, job: &Job) -> Result<Vec<Vec<String>>>;
+
+    /// Closes or opens the giver's copy.
+    async fn set_closed(&self, sessions: &mut [Session], job: &Job, is_closed: bool) -> Result<()>;
+
+    /// Whether the giver has closed its copy.
+    async fn is_closed(&self, source: &mut Session, job: &Job) -> Result<bool>;
+
+    /// Drops what the taker has of the moving tables in this schema.
+    async fn drop_copy(&self, session: &mut Session, job: &Job, schema: &str) -> Result<()>;
+}
+
+pub struct Job {
+    pub workflow: Workflow,
+    pub moved: Move,
+    /// On this server.
+    pub schemas: Vec<String>,
+    /// The same on the other server. They differ if tables move between keyspaces.
+    pub peer_schemas: Vec<String>,
+    pub is_giver: bool,
+    pub case: NameCase,
+}
+
+impl Job {
+    /// Its schemas and tables are spelled as the server stores and logs them.
+    pub fn of(order: &WorkflowOrder, case: NameCase) -> Result<Self> {
+        let workflow = workflow_of(order)?;
+        let moved = workflow.as_move().cloned();
+        let mut moved =
+            moved.ok_or_else(|| Error::Stop("the workflow moves no shards".to_owned()))?;
+        let new = moved.to_keyspace.as_ref().map(|it| vec![it.to_string()]);
+        let mut both = [
+            order.schemas.clone(),
+            new.unwrap_or_else(|| order.schemas.clone()),
+        ];
+        if moved.to.as_str() == order.replica_set {
+            both.reverse();
+        }
+        for name in both.iter_mut().flatten().chain(&mut moved.tables) {
+            *name = case.key(name);
+        }
+        moved.tables.sort();
+        moved.tables.dedup();
+        let [schemas, peer_schemas] = both;
+        Ok(Self {
+            is_giver: moved.sides(workflow.switched).0.as_str() == order.replica_set,
+            schemas,
+            peer_schemas,
+            workflow,
+            moved,
+            case,
+        })
+    }
+
+    /// Each schema here with its counterpart.
+    pub fn pairs(&self) -> Vec<(String, String)> {
+        self.schemas
+            .iter()
+            .cloned()
+            .zip(self.peer_schemas.iter().cloned())
+            .collect()
+    }
+
+    /// Whether something could write to the taker's tables by their names: a router that has missed a switch, or a stored
+    /// program of the keyspace to which tables move.
+    pub fn parks(&self) -> bool {
+        self.round() > 0 || self.tables().is_some()
+    }
+
+    /// None: all of its schemas.
+    pub fn tables(&self) -> Option<&[String]> {
+        (!self.moved.is_of_shards()).then_some(&self.moved.tables)
+    }
+
+    /// A condition that this column names a table that moves.
+    pub fn has_table(&self, column: &str) -> String {
+        match self.tables() {
+            None | Some([]) => "TRUE".to_owned(),
+            Some(tables) => format!("CAST({column} AS BINARY) IN ({})", list(tables)),
+        }
+    }
+
+    /// Counts the switches. Each begins a new round, in the other direction.
+    pub fn round(&self) -> usize {
+        self.workflow.switches.len()
+    }
+
+    pub fn is_switching(&self) -> bool {
+        self.workflow.phase == Phase::Switching
+    }
+
+    pub fn is_cleaning(&self) -> bool {
+        self.workflow.phase == Phase::Cleaning
+    }
+
+    /// The taker is a clone that has never served: all that it has came from the giver.
+    pub fn is_fresh_clone(&self) -> bool {
+        self.moved.method == Method::Clone && self.round() == 0
+    }
+
+    /// The giver's transactions that the taker has without copying rows.
+    pub fn inherited(&self) -> Option<GtidSet> {
+        match self.workflow.switches.last() {
+            Some(switch) => switch.opened_at.parse().ok(),
+            None => self
+                .is_fresh_clone()
+                .then(|| self.moved.clone_gtids.clone()),
+        }
+    }
+
+    /// The newest order. From now on the report is about it, and says nothing that was found under another.
+    pub fn take(process: &mut Process, case: NameCase) -> Result<Self> {
+        let (order, is_new) = process.take_order();
+        if is_new {
+            let old = &process.report;
+            process.report = WorkflowReport {
+                id: old.id,
+                order: old.order,
+                rows_done: old.rows_done,
+                rows_total: old.rows_total,
+                bytes_total: old.bytes_total,
+                locked_ms: old.locked_ms,
+                ..WorkflowReport::default()
+            };
+        }
+        Self::of(&order, case)
+    }
+
+    /// Takes over a newer order. False: the present work must end for it.
+    pub fn renew(&mut self, process: &mut Process) -> Result<bool> {
+        if !process.has_new_order() {
+            return Ok(true);
+        }
+        let essence = |it: &Self| {
+            let cleaning = it.is_cleaning().then_some(it.workflow.force);
+            (it.round(), cleaning, it.workflow.error.is_some())
+        };
+        let before = essence(self);
+        *self = Self::take(process, self.case)?;
+        Ok(essence(self) == before)
+    }
+}

@@ -1,0 +1,31 @@
+//! Lets the taker send row events that are longer than its server's `max_allowed_packet`, as replicas can apply them.
+//!
+//! A session gets that limit when it connects, and cannot change it. So the server's limit is raised for one login.
+
+use vt_backup::Server;
+
+use crate::error::Result;
+use crate::frame::session::Session;
+
+/// Just below MySQL's maximum, so that it can be told from an operator's value after a crash.
+pub const RAISED_LIMIT: u64 = (1 << 30) - 1024;
+
+/// Returns the server's own limit. Until this session ends, no other move changes it.
+pub async fn usual_limit(session: &mut Session) -> Result<u64> {
+    session.claim("vitrail$max_allowed_packet").await?;
+    session.number("SELECT @@GLOBAL.max_allowed_packet").await
+}
+
+/// A session with the raised limit. `noted` is an earlier result of [`usual_limit`].
+pub async fn open_session(server: &Server, settings: &str, noted: u64) -> Result<Session> {
+    let mut helper = Session::with_settings(server, settings).await?;
+    let usual = match usual_limit(&mut helper).await? {
+        RAISED_LIMIT => noted,
+        usual => usual,
+    };
+    let set = |limit| format!("SET GLOBAL max_allowed_packet = {limit}");
+    helper.run(&set(RAISED_LIMIT)).await?;
+    let session = Session::with_settings(server, settings).await;
+    helper.run(&set(usual)).await?;
+    session
+}

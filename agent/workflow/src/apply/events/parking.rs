@@ -1,0 +1,116 @@
+//! Closes and opens the copies of a move. A copy that is not in use is parked: its tables have other names, so that no
+//! statement, view or stored program reads them, whatever its router knows.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_planner::sharding::COUNTER_TABLE;
+use vt_proto::moves::{PARKED_PREFIX, parked_name};
+use vt_proto::wire::SwitchVerification;
+
+use super::{job::Job, schemas::QUIET_SECONDS, verification::status_at_giver};
+use crate::error::Result;
+use crate::frame::process::Process;
+use crate::frame::session::Session;
+use crate::plan::table::list;
+
+/// What renaming one table takes on an idle machine.
+pub const RENAME_MS: u64 = 7;
+const NAME_LENGTH_MAX: usize = 64;
+
+/// Why the tables could not be parked. MySQL also renames the constraints whose names look generated.
+pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
+    let moves = format!(
+        "table_schema IN ({}) AND {}",
+        list(&job.schemas),
+        job.has_table("table_name")
+    );
+    let rest_max = NAME_LENGTH_MAX - parked_name(b"").len();
+    let sql = format!(
+        "SELECT DISTINCT constraint_name, table_name FROM information_schema.table_constraints WHERE {moves} \
+         AND constraint_type IN ('CHECK', 'FOREIGN KEY') AND CHAR_LENGTH(constraint_name) > CHAR_LENGTH(table_name) + {rest_max}"
+    );
+    let mut problems = Vec::new();
+    for [name, table] in session.texts(&sql).await? {
+        if ["chk", "ibfk"].iter().any(|it| {
+            name.to_lowercase()
+                .starts_with(&format!("{}_{it}_", table.to_lowercase()))
+        }) {
+            problems.push(format!("constraint {name} would get too long a name when the move renames {table}: give it a name that does not begin with the table's"));
+        }
+    }
+    let sql = format!(
+        "SELECT DISTINCT GROUP_CONCAT(table_name ORDER BY table_name SEPARATOR ' and ') FROM information_schema.tables \
+         WHERE {moves} AND table_type = 'BASE TABLE' GROUP BY table_schema, CRC32(table_name) HAVING COUNT(*) > 1"
+    );
+    let clashes = session.column(&sql).await?.into_iter();
+    problems.extend(
+        clashes
+            .map(|it| format!("tables {it} would get the same internal name: rename one of them")),
+    );
+    Ok(problems)
+}
+
+/// An estimate of the time that a switch needs for renaming tables.
+pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
+    let mut count = 0;
+    for schema in job.schemas.iter().filter(|_| job.parks()) {
+        count += session.moving_tables(job, schema).await?.len() as u64;
+    }
+    Ok(count * RENAME_MS)
+}
+
+/// Waits for the next order, and meanwhile parks the shards that a switch has left behind.
+///
+/// They must be writable for that moment, so routers first get the time to show that they have missed the switch.
+pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Result<()> {
+    let mut is_parked = job.round() == 0 || job.tables().is_some() || job.workflow.error.is_some();
+    while timeout(
+        Duration::from_secs(QUIET_SECONDS.into()),
+        process.wait_for_order(),
+    )
+    .await
+    .is_err()
+    {
+        // The verification reads the tables by their present names, and reports those.
+        if !is_parked && status_at_giver(process, job).await? < SwitchVerification::Running {
+            is_parked = park_old_copy(session, job).await?;
+        }
+    }
+    Ok(())
+}
+
+/// False while somebody reads it.
+async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
+    let (id, schemas) = (job.workflow.id, list(&job.schemas));
+    let readers = format!(
+        "SELECT COUNT(*) FROM performance_schema.metadata_locks WHERE object_schema IN ({schemas})"
+    );
+    for schema in &job.schemas {
+        let names = session
+            .all_tables(schema)
+            .await?
+            .into_iter()
+            .map(|it| it.name);
+        // A router that missed its counters would create new ones.
+        let open = Vec::from_iter(
+            names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE),
+        );
+        if open.is_empty() {
+            continue;
+        }
+        if session.number(&readers).await? > 0 {
+            return Ok(false);
+        }
+        let renamed = session.name_tables(id, (schema, &open), true).await;
+        if session
+            .read_only_among(std::slice::from_ref(schema))
+            .await?
+            .is_empty()
+        {
+            session.set_read_only(id, schema, true).await?;
+        }
+        renamed?;
+    }
+    Ok(true)
+}

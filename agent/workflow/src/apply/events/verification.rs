@@ -1,0 +1,192 @@
+//! Verifies the switch of a move. The primary that has taken the shards compares its snapshot from the switch with the old
+//! copy, and stores the verdict. The other primary reads it before it drops that copy.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vt_proto::wire::{SwitchVerification as Verification, WorkflowInput, WorkflowStep as Step};
+
+use super::{
+    control::{Control, read_values},
+    copy::{copy_of, open_source},
+    follower::position_name,
+    job::Job,
+};
+use crate::error::{Error, Result};
+use crate::frame::process::Process;
+use crate::frame::{
+    session::Session,
+    verifier::{Verifier, log_interruption},
+};
+use crate::plan::{
+    flow::Flow,
+    table::Name,
+    verification::{Duty, Verdict, duty, status},
+};
+
+/// The name in the control table.
+const VERDICT: &str = "verdict";
+const PEER_POLL: Duration = Duration::from_millis(300);
+
+impl Control {
+    fn verdict(&self) -> Option<Verdict> {
+        Verdict::parse(self.get(VERDICT)?)
+    }
+
+    pub async fn set_verdict(&mut self, job: &Job, outcome: Verification) -> Result<()> {
+        let verdict = Verdict::new(&job.round(), outcome);
+        match self.verdict().as_ref() == Some(&verdict) {
+            true => Ok(()),
+            false => self.set(VERDICT, &verdict).await,
+        }
+    }
+}
+
+/// For the giver. Returns true when it may go on with its order, and false when there is a new one.
+pub async fn verify(process: &mut Process, job: &Job, control: &mut Control) -> Result<bool> {
+    while !process.has_new_order() {
+        let stored = control.verdict();
+        let status = status(stored.as_ref(), &job.round(), process.verifier.is_some());
+        process.report.set_verification(status);
+        match duty(status, &job.workflow, job.workflow.switched) {
+            Duty::None => return Ok(true),
+            Duty::CloseSnapshot => process.verifier = None,
+            Duty::ReadSnapshot => read_snapshot(process, job, control).await?,
+            Duty::ReportDifferences => {
+                return Err(Error::Different(
+                    stored.map(|it| it.differences).unwrap_or_default(),
+                ));
+            }
+            Duty::CompareAgain => {
+                control.set_verdict(job, Verification::Interrupted).await?;
+                // The taker compares before it cleans up, and needs this verdict until then.
+                if !job.is_cleaning()
+                    || read_values(&mut open_source(process, job).await?, job)
+                        .await?
+                        .is_none()
+                {
+                    return Ok(true);
+                }
+                process.begin(Step::Following);
+                let _ = timeout(PEER_POLL, process.wait_for_order()).await;
+            }
+        }
+    }
+    Ok(false)
+}
+
+pub async fn status_at_giver(process: &Process, job: &Job) -> Result<Verification> {
+    let values = read_values(&mut open_source(process, job).await?, job).await?;
+    let stored = values.and_then(|it| Verdict::parse(it.get(VERDICT)?));
+    Ok(status(stored.as_ref(), &job.round(), true))
+}
+
+/// For the taker, before it drops the old copy: whether it must bring that copy up to date and compare it first.
+pub async fn must_compare_again(
+    process: &mut Process,
+    job: &Job,
+    control: &Control,
+) -> Result<bool> {
+    let is_rechecked =
+        status(control.verdict().as_ref(), &job.round(), false) == Verification::Rechecked;
+    if job.round() == 0 || job.workflow.force || control.is_removed() || is_rechecked {
+        return Ok(false);
+    }
+    match status_at_giver(process, job).await? {
+        Verification::Running | Verification::Failed => Err(Error::Temporary(
+            "the old copy is kept until the switch is verified".to_owned(),
+        )),
+        status => {
+            process.report.set_verification(status);
+            Ok(status == Verification::Interrupted)
+        }
+    }
+}
+
+/// Reads until the verdict is stored, the snapshot is lost, or there is a new order.
+async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) -> Result<()> {
+    process.begin(Step::Following);
+    let (mut peer, mut remote) = (
+        open_source(process, job).await?,
+        open_source(process, job).await?,
+    );
+    let flows = flows(job, &mut control.session, &mut peer).await?;
+    remote.open_long_snapshot().await?;
+    let values = read_values(&mut remote, job).await?;
+    let is_unchanged = values.is_some_and(|it| !it.contains_key(&position_name(job)));
+    let Some(mut verifier) = process.verifier.take().filter(|_| is_unchanged) else {
+        return Ok(());
+    };
+    let connections = [&verifier.snapshot, &remote].map(|it| it.connection.number);
+    verifier.remote = Some(remote);
+    let (mut inputs, case) = (process.inputs.clone(), job.case);
+    let is_called_off = |input: &WorkflowInput| {
+        let job = input.order.as_ref().and_then(|it| Job::of(it, case).ok());
+        job.is_none_or(|it| {
+            duty(Verification::Running, &it.workflow, it.workflow.switched) != Duty::ReadSnapshot
+        })
+    };
+    let outcome = tokio::select! {
+        outcome = read_ranges(process, job, &mut verifier, &flows) => Some(outcome),
+        _ = async { inputs.wait_for(is_called_off).await.is_ok() } => None,
+    };
+    match outcome {
+        Some(Ok(true)) => {
+            let (_, old_set) = job.moved.sides(job.workflow.switched);
+            let verdict = verifier
+                .differences
+                .verdict(&job.round(), &format!("replica set {old_set}"));
+            control.set(VERDICT, &verdict).await?;
+        }
+        Some(Ok(false)) => process.verifier = Some(verifier),
+        Some(Err(error)) => log_interruption(job.workflow.id, &error),
+        None => {
+            // The scan of a large table without a key would block the way back. The sessions may have ended already.
+            let [own, other] = connections.map(|it| format!("KILL {it}"));
+            let _ = control.session.run(&own).await;
+            let _ = peer.run(&other).await;
+        }
+    }
+    Ok(())
+}
+
+/// False: there is a new order.
+async fn read_ranges(
+    process: &mut Process,
+    job: &Job,
+    verifier: &mut Verifier,
+    flows: &[Flow],
+) -> Result<bool> {
+    while let Some(flow) = flows.get(verifier.cursor.flow) {
+        if process.has_new_order() {
+            return Ok(false);
+        }
+        if let Some((range, reading)) = verifier.read(flow, job.workflow.pace).await? {
+            verifier.record(flow, &range, &reading);
+        }
+        process.report.rows_verified = verifier.cursor.rows;
+        process.publish();
+    }
+    Ok(true)
+}
+
+/// From each table of the old copy to the table in use.
+async fn flows(job: &Job, own: &mut Session, remote: &mut Session) -> Result<Vec<Flow>> {
+    let mut flows = Vec::new();
+    for (schema, old_schema) in job.pairs() {
+        let old_tables = remote.all_tables(&old_schema).await?;
+        for table in own.moving_tables(job, &schema).await? {
+            let is_parked = old_tables.contains(&copy_of(&table, &old_schema, true));
+            let source = Name::new(&old_schema, &copy_of(&table, &old_schema, is_parked).name);
+            let target = Name::new(&schema, &table.name);
+            let mut flow = Flow::unchanged(&own.table(&target).await?);
+            if !own.has_ranges(&target, &flow.target_key).await? {
+                (flow.source_key, flow.target_key) = Default::default();
+            }
+            flow.table = format!("{} (old copy {source})", table.name);
+            (flow.sources, flow.targets) = (vec![source], vec![target]);
+            flows.push(flow);
+        }
+    }
+    Ok(flows)
+}

@@ -1,0 +1,48 @@
+//! Removes everything of a workflow except the tables that are in use.
+
+use super::state::State;
+use crate::error::Result;
+use crate::frame::session::Session;
+use crate::plan::places::Places;
+
+/// It can be interrupted at any point and run again. The caller has seen that `switched` is the side in use.
+pub async fn clean(
+    session: &mut Session,
+    places: &Places,
+    state: Option<State>,
+    switched: bool,
+) -> Result<()> {
+    // Without a state, schemas with the names of shards are not the workflow's.
+    if let Some(state) = state {
+        let cleaning = State {
+            is_cleaning: true,
+            switched,
+            ..state
+        };
+        cleaning.commit(session, places).await?;
+        drop_copies(session, places, switched).await?;
+    }
+    session.drop_state(places.id).await
+}
+
+/// Whole schemas are dropped, because the server rewrites DROP TABLE for the binary log and would remove its mark.
+pub async fn drop_copies(session: &mut Session, places: &Places, switched: bool) -> Result<()> {
+    let mut schemas = [places.parked_old(), places.parked_new()].concat();
+    if places.is_sharding() && !switched {
+        schemas.extend_from_slice(&places.new_homes);
+    }
+    // Somebody may have created something there by hand since the switch.
+    for home in places.old_homes.chunks(1) {
+        if places.is_sharding()
+            && switched
+            && session.tables(&home[0]).await?.is_empty()
+            && session.stored_objects(home).await?.is_empty()
+        {
+            schemas.extend_from_slice(home);
+        }
+    }
+    for schema in schemas {
+        session.drop_schema(places.id, &schema).await?;
+    }
+    Ok(())
+}

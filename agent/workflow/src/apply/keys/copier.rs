@@ -1,0 +1,200 @@
+//! Keeps the copies current: reads the binary log as far as it is committed, and commits the changed rows, the next
+//! chunk and the new position together.
+
+use std::time::{Duration, Instant};
+
+use vt_client::BinlogStream;
+use vt_proto::gtid::GtidSet;
+
+use super::changed_keys::ChangedKeys;
+use super::job::{CopyKind, Job, Plan};
+use super::state::{Progress, State};
+use super::transaction::Transaction;
+use super::writer::saved_table;
+use crate::error::{Error, Result};
+use crate::frame::{process::Process, session::Session};
+use crate::plan::{
+    changes::{Changes, KeySet as _},
+    places::{Places, Side},
+    throttle::{chunk_rows_min, next_chunk_rows},
+};
+
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// The server may first have to search a large file for the position.
+const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
+/// The position is saved so often even if no row has changed, so that older binary logs can be purged.
+const SAVE_PERIOD: Duration = Duration::from_secs(30);
+/// Small, because nothing is known yet of the size of a row.
+const FIRST_CHUNK_ROWS: u64 = 16;
+
+pub struct Copier {
+    pub session: Session,
+    pub places: Places,
+    pub side: Side,
+    pub plan: Plan,
+    pub state: State,
+    pub progress: Vec<Progress>,
+    pub changes: Changes<ChangedKeys>,
+    /// Every change that was committed before this has been copied.
+    pub current_at: Option<Instant>,
+    /// The last step has left no change.
+    pub is_current: bool,
+    /// Since when the copies have needed no change, as far as this session knows.
+    pub complete_since: Option<Instant>,
+    /// Since when they have had all rows.
+    pub filled_since: Option<Instant>,
+    /// For each flow, the fewest rows of a chunk.
+    pub rows_min: Vec<u64>,
+    pub chunk_rows: u64,
+    log: BinlogStream,
+    saved_at: Instant,
+}
+
+impl Copier {
+    pub async fn start(
+        process: &Process,
+        kind: &impl CopyKind,
+        mut session: Session,
+        job: &Job,
+        (side, state): (Side, State),
+    ) -> Result<Self> {
+        let places = job.places.clone();
+        let mut plan = job.plan(kind, &mut session, side).await?;
+        let progress = Progress::read(&mut session, &places, plan.flows.len()).await?;
+        let mut rows_min = Vec::new();
+        for flow in &mut plan.flows {
+            flow.keeps_extra = !state.switch_gtid.is_empty();
+            let (rows, bytes) = session.size(&flow.sources[0]).await?;
+            rows_min.push(chunk_rows_min(rows, bytes));
+        }
+        session.run("COMMIT").await?;
+        for (number, flow) in plan.flows.iter().enumerate() {
+            if let Some(problem) = flow.environment_problem() {
+                return Err(Error::Stop(problem));
+            }
+            if let Some(sql) = flow.create_saved(&saved_table(&places, number)) {
+                session.run(&sql).await?;
+                session.run("COMMIT").await?;
+            }
+        }
+        let log = Session::open(&process.server).await?.connection;
+        let log = BinlogStream::request(log, &state.position, HEARTBEAT, false).await?;
+        let case = session.name_case().await?;
+        let keys = ChangedKeys::new(&process.directory);
+        Ok(Self {
+            changes: Changes::new(&places, &plan.flows, case, state.position.clone(), keys),
+            session,
+            places,
+            side,
+            plan,
+            state,
+            progress,
+            current_at: None,
+            is_current: false,
+            complete_since: None,
+            filled_since: None,
+            rows_min,
+            log,
+            saved_at: Instant::now(),
+            chunk_rows: FIRST_CHUNK_ROWS,
+        })
+    }
+
+    /// The flow whose first copy goes on next.
+    pub fn next_flow(&self) -> Option<usize> {
+        self.progress.iter().position(|it| !it.is_done)
+    }
+
+    /// Reads everything that is committed now, or with `is_bounded` only until there are enough keys for a transaction.
+    /// Returns whether it has read everything.
+    pub async fn read_log(&mut self, is_bounded: bool) -> Result<bool> {
+        let executed = self.session.executed().await?;
+        let is_enough = |it: &Changes<ChangedKeys>| {
+            it.seen.contains(&executed) || is_bounded && it.keys.is_full()
+        };
+        while self.changes.is_inside() || !is_enough(&self.changes) {
+            self.read_event().await?;
+        }
+        self.wait_until_visible(&executed).await?;
+        Ok(self.changes.seen.contains(&executed))
+    }
+
+    /// Transactions of one group commit may enter `gtid_executed` in another order than they have in the log.
+    async fn wait_until_visible(&mut self, executed: &GtidSet) -> Result<()> {
+        if executed.contains(&self.changes.seen) {
+            return Ok(());
+        }
+        let sql = format!(
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 5) = 0",
+            self.changes.seen
+        );
+        match self.session.number(&sql).await? {
+            1 => Ok(()),
+            _ => Err(Error::Temporary(
+                "a transaction in the binary log is not committed yet".to_owned(),
+            )),
+        }
+    }
+
+    async fn read_event(&mut self) -> Result<()> {
+        let ended = || Error::Temporary("mysqld: it has ended its binary log".to_owned());
+        let event = self.log.next_event(EVENT_TIME_MAX).await?;
+        self.changes
+            .take(&event.ok_or_else(ended)?, &self.plan.flows)
+    }
+
+    /// Notes a switch that has happened, with its GTID. It follows the saved position, and no changed row is between them.
+    pub async fn record_switch(&mut self, switched: bool) -> Result<()> {
+        let executed = self.session.executed().await?;
+        let gtid = loop {
+            match self.changes.switch.take() {
+                Some(gtid) => break gtid,
+                None if self.changes.seen.contains(&executed) => {
+                    return Err(Error::Stop(
+                        "the workflow's tables have been moved by hand".to_owned(),
+                    ));
+                }
+                None => self.read_event().await?,
+            }
+        };
+        (self.state.switched, self.state.switch_gtid) = (switched, gtid.to_string());
+        self.state.position = self.changes.position();
+        self.state.commit(&mut self.session, &self.places).await
+    }
+
+    /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left. After an error
+    /// this copier is of no more use, because it may be ahead of what is committed.
+    pub async fn step(&mut self, copies_chunk: bool) -> Result<bool> {
+        let chunk = self.next_flow().filter(|_| copies_chunk);
+        let began = Instant::now();
+        let is_current = self.read_log(true).await?;
+        if !self.changes.keys.is_empty() {
+            self.complete_since = None;
+        }
+        if chunk.is_some()
+            || !self.changes.keys.is_empty()
+            || self.saved_at.elapsed() >= SAVE_PERIOD
+        {
+            let mut transaction = Transaction::begin(self).await?;
+            let took = match chunk {
+                Some(flow) => Some((flow, transaction.copy_chunk(flow).await?)),
+                None => None,
+            };
+            transaction.commit().await?;
+            self.saved_at = Instant::now();
+            if let Some((flow, took)) = took {
+                self.chunk_rows = match self.progress[flow].is_done {
+                    true => FIRST_CHUNK_ROWS,
+                    false => next_chunk_rows(self.chunk_rows, took, self.rows_min[flow]),
+                };
+            }
+        }
+        self.current_at = is_current.then_some(began).or(self.current_at);
+        self.is_current = is_current;
+        if is_current && self.next_flow().is_none() {
+            self.filled_since.get_or_insert_with(Instant::now);
+            self.complete_since.get_or_insert_with(Instant::now);
+        }
+        Ok(is_current)
+    }
+}

@@ -1,0 +1,137 @@
+//! The engine's steps between a switch and the verdict on it.
+
+use std::time::Duration;
+
+use vt_proto::wire::{SwitchVerification as Verification, WorkflowStep as Step};
+
+use super::Engine;
+use crate::apply::keys::{
+    job::{CopyKind, Job},
+    state::State,
+};
+use crate::error::{Error, Result};
+use crate::frame::session::Session;
+use crate::frame::verifier::{Verifier, log_interruption};
+use crate::plan::{
+    places::Side,
+    table::quoted,
+    verification::{Duty, Verdict, duty, status},
+};
+
+impl<K: CopyKind> Engine<'_, K> {
+    pub(super) fn duty(&self, job: &Job) -> Duty {
+        let report = &self.process.report;
+        duty(
+            report.verification(),
+            &job.workflow,
+            report.switched == Some(true),
+        )
+    }
+
+    /// Reads the verdict at the start of a session. Fails with the differences that it has.
+    pub(super) async fn verification_duty(
+        &mut self,
+        session: &mut Session,
+        job: &Job,
+        state: &State,
+    ) -> Result<Duty> {
+        let stored = State::verdict(session, &job.places).await?;
+        if stored.is_none() {
+            let verdict = Verdict::new(&state.switch_gtid, Verification::None);
+            state.commit_verdict(session, &job.places, &verdict).await?;
+        }
+        session.run("COMMIT").await?;
+        if self.duty(job) == Duty::CloseSnapshot {
+            self.process.verifier = None;
+        }
+        self.process.report.set_verification(status(
+            stored.as_ref(),
+            &state.switch_gtid,
+            self.process.verifier.is_some(),
+        ));
+        match stored.filter(|_| self.duty(job) == Duty::ReportDifferences) {
+            Some(verdict) => Err(Error::Different(verdict.differences)),
+            None => Ok(self.duty(job)),
+        }
+    }
+
+    /// Ends the snapshot, with or without a verdict.
+    pub(super) async fn verify(
+        &mut self,
+        mut session: Session,
+        job: &Job,
+        (side, state): (Side, &State),
+    ) -> Result<()> {
+        let Some(mut verifier) = self.process.verifier.take() else {
+            return Ok(());
+        };
+        match self
+            .read_snapshot(&mut session, job, side, &mut verifier)
+            .await
+        {
+            Ok(true) => {}
+            Ok(false) => return Ok(()),
+            Err(error) => {
+                log_interruption(job.workflow.id, &error);
+                return Ok(());
+            }
+        }
+        let unused = match side {
+            Side::New => job.places.parked_old(),
+            _ => job.places.parked_new(),
+        };
+        let kept_in = match &unused[..] {
+            [first, .., last] => format!("the schemas {} to {}", quoted(first), quoted(last)),
+            _ => format!("the schema {}", quoted(&unused.concat())),
+        };
+        let verdict = verifier.differences.verdict(&state.switch_gtid, &kept_in);
+        state
+            .commit_verdict(&mut session, &job.places, &verdict)
+            .await
+    }
+
+    /// False: an order has called the verification off.
+    async fn read_snapshot(
+        &mut self,
+        session: &mut Session,
+        job: &Job,
+        side: Side,
+        verifier: &mut Verifier,
+    ) -> Result<bool> {
+        let mut plan = job.plan(self.kind, session, side).await?;
+        for flow in &mut plan.opposite {
+            flow.keeps_extra = verifier.is_return;
+        }
+        session.run("COMMIT").await?;
+        // The direction has changed with the switch, so these are the flows that led to it.
+        while let Some(flow) = plan.opposite.get(verifier.cursor.flow) {
+            let job = self.job()?;
+            if self.duty(&job) != Duty::ReadSnapshot {
+                return Ok(false);
+            }
+            // Another replica set that has still to switch must not wait for this one.
+            let is_recorded = self.process.report.switched == Some(job.workflow.switched);
+            let lag = if is_recorded {
+                verifier.began.elapsed()
+            } else {
+                Duration::ZERO
+            };
+            (
+                self.process.report.lag_ms,
+                self.process.report.rows_verified,
+            ) = (lag.as_millis() as u64, verifier.cursor.rows);
+            self.process.begin(Step::Following);
+            verifier.snapshot.adapt_to(flow).await?;
+            if let Some((range, mut reading)) = verifier.read(flow, job.workflow.pace).await? {
+                let opposite = verifier
+                    .is_return
+                    .then(|| &plan.flows[verifier.cursor.flow]);
+                reading
+                    .check_conversions(session, &job.places, (flow, opposite), &range)
+                    .await?;
+                verifier.record(flow, &range, &reading);
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,143 @@
+//! An order in the form that the steps use, and what they ask of its kind.
+
+use vt_proto::{
+    wire::{WorkflowCheckResult as Checked, WorkflowOrder},
+    workflow::{Mark, Workflow},
+};
+use vt_sql::ddl::AlterSettings;
+
+use crate::error::{Error, Result};
+use crate::frame::{process::workflow_of, session::Session};
+use crate::plan::{
+    flow::Flow,
+    places::{Places, Side},
+    table::Name,
+};
+
+/// What differs between the kinds of workflows that copy within one server.
+pub trait CopyKind {
+    /// What prevents the copy. It is asked before the start, and again before anything is created.
+    async fn problems(&self, session: &mut Session, job: &Job) -> Result<Checked>;
+
+    /// Creates the new tables, empty. The schemas for parked tables exist.
+    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()>;
+
+    /// From the old tables to the new ones.
+    async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan>;
+
+    /// The answer to the coordinator's check before the start.
+    async fn check(&self, session: &mut Session, job: &Job) -> Result<Checked> {
+        job.problems(self, session).await
+    }
+
+    /// The session variables with which rows are converted.
+    fn settings(&self) -> AlterSettings {
+        AlterSettings::default()
+    }
+
+    /// What readers of the binary log are told of a switch from this side.
+    fn mark(&self, _: &Places, _: Side) -> Result<Mark> {
+        Ok(Mark::Switch)
+    }
+
+    /// What a switch from this side does with the routers' counters for AUTO_INCREMENT.
+    async fn counters(&self, _: &mut Session, _: &Places, _: Side) -> Result<Counters> {
+        Ok(Counters::default())
+    }
+}
+
+#[derive(Default)]
+pub struct Counters {
+    /// Its values are raised to those of the tables in use.
+    pub raised: Option<Name>,
+    /// They exchange their places.
+    pub swapped: Option<[Name; 2]>,
+}
+
+pub struct Job {
+    pub workflow: Workflow,
+    pub places: Places,
+    /// Of the old layout and of the new one.
+    pub vschemas: [String; 2],
+}
+
+/// Everything that is copied in the present direction.
+#[derive(Default)]
+pub struct Plan {
+    pub flows: Vec<Flow>,
+    /// For each flow, the one in the other direction.
+    pub opposite: Vec<Flow>,
+    /// For each schema, the tables that a switch moves. They include the lookup tables.
+    pub old_tables: Vec<Vec<String>>,
+    pub new_tables: Vec<Vec<String>>,
+}
+
+impl Job {
+    pub fn of(order: &WorkflowOrder) -> Result<Self> {
+        let workflow = workflow_of(order)?;
+        if order.schemas.is_empty() {
+            return Err(Error::Stop(
+                "the keyspace has no shard on this replica set".to_owned(),
+            ));
+        }
+        Ok(Self {
+            places: Places::of(&workflow, &order.schemas),
+            workflow,
+            vschemas: [order.vschema_before.clone(), order.vschema.clone()],
+        })
+    }
+
+    /// Which tables are in use. The tables themselves say so, because one atomic statement moves them.
+    pub async fn side(&self, session: &mut Session) -> Result<Side> {
+        let (old, new) = (self.places.parked_old(), self.places.parked_new());
+        Ok(if !session.tables(&old[0]).await?.is_empty() {
+            Side::New
+        } else if self.places.is_sharding() && session.tables(&new[0]).await?.is_empty() {
+            Side::OldBesideShards
+        } else {
+            Side::Old
+        })
+    }
+
+    pub async fn plan(
+        &self,
+        kind: &impl CopyKind,
+        session: &mut Session,
+        side: Side,
+    ) -> Result<Plan> {
+        let mut plan = kind.plan_tables(session, self, side).await?;
+        let environment = session.environment(&kind.settings()).await?;
+        if side == Side::New {
+            std::mem::swap(&mut plan.flows, &mut plan.opposite);
+        }
+        for flow in plan.flows.iter_mut().chain(&mut plan.opposite) {
+            flow.environment = environment.clone();
+        }
+        Ok(plan)
+    }
+
+    /// What prevents the copy, as far as the existing tables and the server's settings show it.
+    pub async fn problems(
+        &self,
+        kind: &(impl CopyKind + ?Sized),
+        session: &mut Session,
+    ) -> Result<Checked> {
+        let sql = "SELECT @@GLOBAL.binlog_format <> 'ROW', @@GLOBAL.binlog_row_image <> 'FULL', @@GLOBAL.binlog_row_value_options <> '', @@GLOBAL.binlog_transaction_compression";
+        let names = [
+            "binlog_format",
+            "binlog_row_image",
+            "binlog_row_value_options",
+            "binlog_transaction_compression",
+        ];
+        let values = session.texts::<4>(sql).await?.concat();
+        let changed = values.into_iter().zip(names).filter(|it| it.0 == "1");
+        let problems = changed.map(|(_, name)| {
+            format!(
+                "the setting {name} must have its default, because the copy reads the binary log"
+            )
+        });
+        let mut checked = kind.problems(session, self).await?;
+        checked.problems.splice(..0, problems);
+        Ok(checked)
+    }
+}

@@ -1,0 +1,276 @@
+//! What the kinds that give a keyspace new shards share: what prevents that, the new shards, and the flows to them.
+
+use std::collections::BTreeSet;
+
+use vt_planner::catalogue::check_foreign_keys;
+use vt_proto::wire::WorkflowCheckResult as Checked;
+use vt_sql::base_table::NOT_A_VIEW;
+
+use super::inventory::Inventory;
+use super::job::{Job, Plan};
+use crate::error::{Error, Result};
+use crate::frame::session::{Session, number};
+use crate::plan::{
+    flow::Flow,
+    layout::{Extent, lookup_definition},
+    places::Side,
+    table::{Name, joined, list, quoted},
+};
+
+/// For looking for NULL in one column. What is not found now stops the copy later.
+const SCAN_MS_MAX: u32 = 200;
+const SCAN_TIMED_OUT: u16 = 3024;
+
+pub async fn problems(session: &mut Session, job: &Job, extent: Extent) -> Result<Checked> {
+    let inventory = Inventory::read(session, job, Side::OldBesideShards, extent).await?;
+    let mut checked = Checked {
+        problems: schemas(session, job, &inventory).await?,
+        ..Checked::default()
+    };
+    let (layouts, copied) = (&inventory.layouts, &inventory.copied);
+    let mut taken = Vec::from_iter(copied.iter().map(|it| it.table.clone()));
+    let environment = session.environment(&Default::default()).await?;
+    for name in copied {
+        let (table, problems) = (session.table(name).await?, &mut checked.problems);
+        for constraint in session.constraints(name).await? {
+            problems
+                .extend(check_foreign_keys(&constraint, &name.table, &layouts.new.vschema).err());
+        }
+        if extent == Extent::Keyspace {
+            checked.warnings.extend(layouts.warnings(&table));
+        }
+        let [mut flow, back] = match layouts.flows(&table) {
+            Ok(flows) => flows,
+            Err(problem) => {
+                problems.push(problem);
+                continue;
+            }
+        };
+        if let Some(problem) = old_tables(session, &inventory, &back).await? {
+            problems.push(problem);
+            continue;
+        }
+        let copies = if flow.sharding.is_some() {
+            1
+        } else {
+            flow.targets.len() as u64
+        };
+        for source in &flow.sources {
+            let (rows, bytes) = session.size(source).await?;
+            (checked.rows, checked.bytes) = (checked.rows + rows, checked.bytes + bytes * copies);
+        }
+        for lookup in flow.lookups.iter().map(|it| &it.tables[0].table) {
+            if taken.contains(lookup) {
+                problems.push(format!(
+                    "the name of the lookup table {lookup} is in use; choose another"
+                ));
+            }
+            taken.push(lookup.clone());
+        }
+        flow.environment = environment.clone();
+        problems.extend(flow.environment_problem());
+        problems.extend(null_key(session, &flow).await?);
+    }
+    let old = BTreeSet::from_iter(inventory.tables.concat());
+    let dropped = old.iter().filter(|it| !taken.contains(it));
+    checked.warnings.extend(dropped.map(|it| {
+        format!("lookup table {it} is not copied, because no vindex of the new vschema fills it")
+    }));
+    let named = layouts.new.vschema.tables();
+    let named = named.map(|(name, _)| String::from_utf8_lossy(name).into_owned());
+    let unknown = named.filter(|it| !taken.contains(it) && !old.contains(it));
+    checked
+        .warnings
+        .extend(unknown.map(|it| format!("the vschema names {it}, but there is no such table")));
+    Ok(checked)
+}
+
+async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Result<Vec<String>> {
+    let (homes, mut problems) = (&job.places.old_homes, Vec::new());
+    if inventory.tables[0].is_empty() {
+        problems.push(format!(
+            "{} has no tables; use `vtctl keyspace create --sharded`",
+            homes[0]
+        ));
+    }
+    for shard in &job.places.new_homes {
+        if !session.tables(shard).await?.is_empty() {
+            problems.push(format!(
+                "schema {shard} has tables, perhaps of a deleted keyspace; drop it"
+            ));
+        }
+    }
+    problems.extend(session.stored_objects(homes).await?);
+    problems.extend(foreign_keys(session, homes).await?);
+    // One shard's definition is used for all, also to find keys in the binary log.
+    let sql = format!(
+        "SELECT table_name FROM (SELECT table_name, BIT_XOR(CRC32(CONCAT_WS(',', ordinal_position, HEX(column_name), HEX(column_type), \
+         HEX(collation_name), HEX(is_nullable)))) AS shape FROM information_schema.columns WHERE table_schema IN ({}) \
+         GROUP BY table_schema, table_name) AS t GROUP BY table_name HAVING COUNT(DISTINCT shape) > 1",
+        list(homes)
+    );
+    let different = session.column(&sql).await?.into_iter();
+    problems.extend(different.map(|it| {
+        format!("table {it} has different columns in different shards; make them equal")
+    }));
+    Ok(problems)
+}
+
+/// Where the old shards differ from their vschema, so that a table is missing or data would be left behind.
+async fn old_tables(
+    session: &mut Session,
+    inventory: &Inventory,
+    back: &Flow,
+) -> Result<Option<String>> {
+    let mut needed = back
+        .targets
+        .iter()
+        .chain(back.lookups.iter().flat_map(|it| &it.tables));
+    if let Some(name) = needed.find(|it| !inventory.instances(&it.table).contains(it)) {
+        return Ok(Some(format!(
+            "table {name} does not exist, but the present vschema puts rows there; create it"
+        )));
+    }
+    let others = inventory.instances(&back.table).into_iter();
+    for name in others.filter(|it| !back.targets.contains(it)) {
+        if session
+            .number(&format!("SELECT 1 FROM {name} {NOT_A_VIEW} LIMIT 1"))
+            .await?
+            == 1
+        {
+            return Ok(Some(format!(
+                "table {name} has rows, but the present vschema keeps {} in another shard; move or delete them",
+                back.table
+            )));
+        }
+    }
+    for lookup in &back.lookups {
+        let table = session.table(&lookup.tables[0]).await?;
+        if table.columns.len() > lookup.from.columns.len() + 1 {
+            return Ok(Some(format!(
+                "lookup table {} has columns that vindex {} does not fill, and they would be lost; drop them",
+                table.name, lookup.vindex
+            )));
+        }
+    }
+    Ok(None)
+}
+
+async fn foreign_keys(session: &mut Session, schemas: &[String]) -> Result<Vec<String>> {
+    let schemas = list(schemas);
+    let sql = format!(
+        "SELECT DISTINCT constraint_name, table_name, constraint_schema <> unique_constraint_schema, CONCAT(update_rule, delete_rule) REGEXP 'CASCADE|SET' \
+         FROM information_schema.referential_constraints WHERE constraint_schema IN ({schemas}) OR unique_constraint_schema IN ({schemas})"
+    );
+    let problem = |[name, table, leaves, cascades]: [String; 4]| match () {
+        () if number(&leaves) == 1 => Some(format!(
+            "foreign key {name} of {table} connects two keyspaces; drop it"
+        )),
+        // From 9.6 on MySQL can log cascades, but 9.7.4 stops doing so on a connection that was reset, as pooled ones are.
+        () if number(&cascades) == 1 => Some(format!(
+            "foreign key {name} of {table} cascades, and MySQL can leave cascaded changes out of the binary log; \
+             remove CASCADE and SET NULL until the workflow is complete"
+        )),
+        () => None,
+    };
+    Ok(session
+        .texts(&sql)
+        .await?
+        .into_iter()
+        .filter_map(problem)
+        .collect())
+}
+
+async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> {
+    let Some(sharding) = &flow.sharding else {
+        return Ok(None);
+    };
+    let (key, columns) = (&flow.source_key, &sharding.vindex.columns);
+    let is_null = joined(
+        columns.iter().map(|it| format!("{} IS NULL", quoted(it))),
+        " OR ",
+    );
+    let each = flow
+        .sources
+        .iter()
+        .map(|it| format!("{} FROM {it} {NOT_A_VIEW} WHERE {is_null}", key.select()));
+    let sql = format!(
+        "SELECT /*+ MAX_EXECUTION_TIME({SCAN_MS_MAX}) */ {} LIMIT 1",
+        joined(each, " UNION ALL SELECT ")
+    );
+    let rows = match session.rows(&sql).await {
+        Err(error)
+            if matches!(
+                error.code(),
+                Some(SCAN_TIMED_OUT | crate::error::INTERRUPTED)
+            ) =>
+        {
+            Vec::new()
+        }
+        other => other?,
+    };
+    let found = rows.first().and_then(|it| key.of_result(it));
+    Ok(found.map(|it| {
+        format!(
+            "{}: its sharding column {} is NULL; give it a value",
+            flow.row(&it),
+            columns.join(", ")
+        )
+    }))
+}
+
+/// Every shard gets every table, also those whose rows are all in another shard.
+pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> Result<()> {
+    let (id, shards) = (job.places.id, &job.places.new_homes);
+    for shard in shards {
+        session
+            .create_schema(id, shard, &job.places.old_homes[0])
+            .await?;
+    }
+    let inventory = Inventory::read(session, job, Side::OldBesideShards, extent).await?;
+    for source in &inventory.copied {
+        let (table, constraints) = (
+            session.table(source).await?,
+            session.constraints(source).await?,
+        );
+        let [flow, _] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
+        for shard in shards {
+            session
+                .create_like(id, &Name::new(shard, &table.name), source, &constraints)
+                .await?;
+            for lookup in &flow.lookups {
+                let target = Name::new(shard, &lookup.tables[0].table);
+                let sql = format!(
+                    "CREATE TABLE {target} {}",
+                    lookup_definition(lookup, &table)
+                );
+                session.ddl(id, &sql).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub async fn plan_tables(
+    session: &mut Session,
+    job: &Job,
+    side: Side,
+    extent: Extent,
+) -> Result<Plan> {
+    let inventory = Inventory::read(session, job, side, extent).await?;
+    let (mut plan, mut new_tables) = (Plan::default(), Vec::new());
+    for name in &inventory.copied {
+        let table = session.table(name).await?;
+        let [forward, back] = inventory.layouts.flows(&table).map_err(Error::Stop)?;
+        new_tables.push(table.name);
+        new_tables.extend(forward.lookups.iter().map(|it| it.tables[0].table.clone()));
+        // A table that is pinned to a shard outside a split has no rows here.
+        if !forward.targets.is_empty() {
+            plan.flows.push(forward);
+            plan.opposite.push(back);
+        }
+    }
+    plan.old_tables = inventory.tables;
+    plan.new_tables = vec![new_tables; job.places.new_homes.len()];
+    Ok(plan)
+}

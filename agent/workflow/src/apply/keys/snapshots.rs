@@ -1,0 +1,58 @@
+//! Finds the transactions that would read the copy of a schema change as it was before it had caught up.
+//!
+//! After MySQL's own ALTER TABLE they get error 1412, but after a RENAME TABLE InnoDB shows them the old rows. Routers
+//! end such a transaction when it comes to the table, so the engine only has to find those that have passed a router.
+
+use std::time::{Duration, Instant};
+
+use super::copier::Copier;
+use crate::error::Result;
+use crate::frame::session::{IS_APPLICATION, Session};
+use crate::plan::table::list;
+
+impl Copier {
+    /// Those that wait for the table and began before its last change was copied: id, user, and age in seconds. Before
+    /// the first switch also those from during the first copy, which may be dumps.
+    pub async fn old_snapshots(&self, helper: &mut Session) -> Result<Vec<[String; 3]>> {
+        if self.places.is_sharding() {
+            return Ok(Vec::new());
+        }
+        let age = |since: Option<Instant>| since.map(|it| it.elapsed()).unwrap_or_default();
+        let idle_age = match self.state.switch_gtid.is_empty() {
+            true => age(self.filled_since),
+            false => Duration::MAX,
+        };
+        self.transactions(helper, age(self.complete_since), idle_age)
+            .await
+    }
+
+    /// The open transactions of at least this age that may have a snapshot, and may use it for the table.
+    pub async fn snapshots(&self, helper: &mut Session, age: Duration) -> Result<Vec<[String; 3]>> {
+        self.transactions(helper, age, age).await
+    }
+
+    /// `idle_age` is for those that do not wait for a table of the keyspace.
+    async fn transactions(
+        &self,
+        helper: &mut Session,
+        age: Duration,
+        idle_age: Duration,
+    ) -> Result<Vec<[String; 3]>> {
+        let (homes, idle_age) = (list(&self.places.old_homes), idle_age.as_micros());
+        let locks = "SELECT owner_thread_id FROM performance_schema.metadata_locks WHERE object_type = 'TABLE' AND lock_status";
+        // Routers do not hold the sessions of other keyspaces, so these count only if they have used a table.
+        let arriving = format!(
+            "thread_id IN ({locks} = 'PENDING' AND object_schema IN ({homes})) AND (processlist_db IN ({homes}) OR thread_id IN ({locks} = 'GRANTED'))"
+        );
+        // A prepared XA transaction reads no more, but is shown as active until its session begins another, even after XA COMMIT.
+        let sql = format!(
+            "SELECT processlist_id, processlist_user, timer_wait DIV 1000000000000 \
+             FROM performance_schema.events_transactions_current JOIN performance_schema.threads USING (thread_id) \
+             WHERE state = 'ACTIVE' AND NOT xa_state <=> 'PREPARED' AND autocommit = 'NO' \
+             AND isolation_level = 'REPEATABLE READ' AND timer_wait DIV 1000000 >= {} AND processlist_user {IS_APPLICATION} \
+             AND (COALESCE(processlist_db IN ({homes}), timer_wait > 1000000000000) AND timer_wait DIV 1000000 >= {idle_age} OR {arriving}) ORDER BY 3 DESC",
+            age.as_micros()
+        );
+        helper.texts(&sql).await
+    }
+}

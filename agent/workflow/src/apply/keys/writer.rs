@@ -1,0 +1,282 @@
+//! The statements of one transaction of the engine: copies changed rows again, and copies the next chunk.
+//!
+//! A conflict is never resolved by REPLACE or IGNORE. It fails the statement.
+
+use std::collections::BTreeSet;
+
+use super::changed_keys::ChangedKeys;
+use super::state::Progress;
+use crate::error::{DUPLICATE_ENTRY, Error, Result};
+use crate::frame::session::{Session, short_lists};
+use crate::plan::{
+    flow::Flow,
+    key::RowKey,
+    places::Places,
+    table::{Name, quoted},
+};
+
+/// Writes within the session's open transaction.
+pub struct Writer<'a> {
+    pub session: &'a mut Session,
+    pub places: &'a Places,
+    /// A duplicate is no longer taken for a value on its way from one row to another.
+    pub is_last_try: bool,
+}
+
+/// The temporary table for the extra columns of a flow.
+pub fn saved_table(places: &Places, flow: usize) -> Name {
+    places.own_table(&format!("saved{flow}"))
+}
+
+impl Writer<'_> {
+    /// Deletes the rows with these keys from the targets, and keeps the values of their extra columns. Returns the flows
+    /// whose table for those may have rows now.
+    pub async fn remove(
+        &mut self,
+        flows: &[Flow],
+        progress: &[Progress],
+        keys: &ChangedKeys,
+    ) -> Result<BTreeSet<usize>> {
+        if flows.iter().any(|it| !it.extra().is_empty()) {
+            for batch in keys.batches()? {
+                let (number, batch) = batch?;
+                if let Some(replaced) = number.checked_sub(flows.len()) {
+                    let (flow, saved) = (&flows[replaced], saved_table(self.places, replaced));
+                    self.delete(flow, &batch).await?;
+                    let sql = format!("DELETE FROM {saved} WHERE {}", flow.saved_among(&batch));
+                    self.session.run(&sql).await?;
+                }
+            }
+        }
+        let mut saving = BTreeSet::new();
+        for batch in keys.batches()? {
+            let (number, batch) = batch?;
+            if !progress.get(number).is_some_and(Progress::is_begun) {
+                continue;
+            }
+            let (flow, saved) = (&flows[number], saved_table(self.places, number));
+            self.session.begin_writing(flow).await?;
+            if flow.keeps_extra
+                && let Some(query) = flow.save_extra(&flow.target_key.is_among(&batch))
+            {
+                // A row that changes again during the transaction has been saved before, with the same values.
+                let keep = "ON DUPLICATE KEY UPDATE `vitrail$k0` = `vitrail$k0`";
+                let sql = format!("INSERT INTO {saved} {query} {keep}");
+                self.session.run(&sql).await?;
+                saving.insert(number);
+            }
+            self.delete(flow, &batch).await?;
+        }
+        Ok(saving)
+    }
+
+    pub async fn delete(&mut self, flow: &Flow, keys: &[RowKey]) -> Result<()> {
+        self.session.begin_writing(flow).await?;
+        let condition = flow.target_key.is_among(keys);
+        let indexed = self.lookup_values(flow, &condition).await?;
+        for target in &flow.targets {
+            self.session
+                .run(&format!("DELETE FROM {target} WHERE {condition}"))
+                .await?;
+        }
+        self.rebuild_lookups(flow, indexed).await
+    }
+
+    /// Rows beyond the copied range are left to their chunk.
+    pub async fn reinsert(
+        &mut self,
+        number: usize,
+        flow: &Flow,
+        progress: &Progress,
+        keys: &[RowKey],
+    ) -> Result<()> {
+        self.session.begin_writing(flow).await?;
+        let key = &flow.source_key;
+        let copied = key.is_within(
+            None,
+            progress.last_key.as_deref().filter(|_| !progress.is_done),
+        );
+        let among = |keys: &[RowKey]| format!("{} AND {copied}", key.is_among(keys));
+        if flow.sharding.is_some() {
+            return self.distribute(flow, "", &among(keys)).await.map(drop);
+        }
+        let saved = saved_table(self.places, number);
+        for source in &flow.sources {
+            for target in &flow.targets {
+                self.insert(flow, keys, |keys| {
+                    flow.reinsert(source, target, &among(keys), &saved)
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies about `rows` rows after the copied range, and returns the new progress.
+    pub async fn copy_chunk(
+        &mut self,
+        flow: &Flow,
+        before: &Progress,
+        rows: u64,
+    ) -> Result<Progress> {
+        self.session.begin_writing(flow).await?;
+        let (key, from) = (&flow.source_key, before.last_key.as_deref());
+        let last_key = self.session.range_end(flow, from, rows).await?;
+        let range = key.is_within(from, last_key.as_deref());
+        let (hint, mut count) = (format!("FORCE INDEX ({})", quoted(&key.index)), 0);
+        if flow.sharding.is_some() {
+            count = self.distribute(flow, &hint, &range).await?;
+        } else {
+            for source in &flow.sources {
+                count += self
+                    .copy_range(flow, &format!("{source} {hint}"), &range)
+                    .await?;
+            }
+        }
+        Ok(Progress {
+            is_done: last_key.is_none(),
+            last_key,
+            rows: before.rows + count,
+        })
+    }
+
+    async fn copy_range(&mut self, flow: &Flow, source: &str, range: &str) -> Result<u64> {
+        let mut count = 0;
+        for target in &flow.targets {
+            count = match self.session.run(&flow.insert(source, target, range)).await {
+                Err(error) if self.is_final(&error) => {
+                    let keys = self.keys(flow, &format!("{source} WHERE {range}")).await?;
+                    let sql = |keys: &[RowKey]| {
+                        vec![flow.insert(source, target, &flow.source_key.is_among(keys))]
+                    };
+                    return Err(self.blame(flow, &keys, sql, error).await);
+                }
+                other => other?,
+            };
+        }
+        Ok(count)
+    }
+
+    async fn keys(&mut self, flow: &Flow, from: &str) -> Result<Vec<RowKey>> {
+        let key = &flow.source_key;
+        let rows = self
+            .session
+            .rows(&format!("SELECT {} FROM {from}", key.select()))
+            .await?;
+        Ok(rows.iter().filter_map(|row| key.of_result(row)).collect())
+    }
+
+    /// Copies the rows that meet a condition to their shards, and returns their number.
+    ///
+    /// A row whose sharding column changes between the query and the insert goes to the wrong shard, and one that moves
+    /// between two sources is copied twice or never. That change is in the binary log, so the row is deleted from all
+    /// shards and copied again.
+    async fn distribute(&mut self, flow: &Flow, hint: &str, condition: &str) -> Result<u64> {
+        let mut all = Vec::new();
+        for source in &flow.sources {
+            let by_shard = self
+                .keys_by_shard(flow, &format!("{source} {hint} WHERE {condition}"))
+                .await?;
+            let source = source.to_string();
+            for (target, keys) in flow.targets.iter().zip(by_shard) {
+                for keys in short_lists(&keys) {
+                    self.insert(flow, keys, |keys| {
+                        vec![flow.insert(&source, target, &flow.source_key.is_among(keys))]
+                    })
+                    .await?;
+                }
+                all.extend(keys);
+            }
+        }
+        for keys in short_lists(&all).filter(|_| !flow.lookups.is_empty()) {
+            let indexed = self
+                .lookup_values(flow, &flow.target_key.is_among(keys))
+                .await?;
+            self.rebuild_lookups(flow, indexed).await?;
+        }
+        Ok(all.len() as u64)
+    }
+
+    async fn keys_by_shard(&mut self, flow: &Flow, from: &str) -> Result<Vec<Vec<RowKey>>> {
+        let (key, Some(sharding)) = (&flow.source_key, &flow.sharding) else {
+            return Ok(Vec::new());
+        };
+        let sql = format!("SELECT {}, {} FROM {from}", key.select(), sharding.select());
+        let mut by_shard = vec![Vec::new(); flow.targets.len()];
+        for row in self.session.rows(&sql).await? {
+            let found = key.of_result(&row).unwrap_or_default();
+            let Some((_, shard)) = sharding.place(&row[key.columns.len()..]) else {
+                return Err(Error::Stop(format!(
+                    "{}: its sharding column {} is NULL, or has a value that vindex {} cannot map; change the row and resume the workflow",
+                    flow.row(&found),
+                    sharding.vindex.columns.join(", "),
+                    sharding.vindex.name
+                )));
+            };
+            by_shard[shard].push(found);
+        }
+        Ok(by_shard)
+    }
+
+    async fn insert(
+        &mut self,
+        flow: &Flow,
+        keys: &[RowKey],
+        sql: impl Fn(&[RowKey]) -> Vec<String>,
+    ) -> Result<()> {
+        let statements = sql(keys);
+        let outcome = match &statements[..] {
+            [only] => self.session.run(only).await.map(drop),
+            several => self.all_or_none(several).await,
+        };
+        match outcome {
+            Err(error) if self.is_final(&error) => Err(self.blame(flow, keys, sql, error).await),
+            other => other,
+        }
+    }
+
+    async fn all_or_none(&mut self, statements: &[String]) -> Result<()> {
+        self.session.run("SAVEPOINT attempt").await?;
+        for sql in statements {
+            if let Err(error) = self.session.run(sql).await {
+                if !error.is_temporary() {
+                    self.session.run("ROLLBACK TO attempt").await?;
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn is_final(&self, error: &Error) -> bool {
+        !error.is_temporary() && (self.is_last_try || error.code() != Some(DUPLICATE_ENTRY))
+    }
+
+    /// Finds the row that fails a statement, by halving its keys. The caller rolls back what this inserts.
+    async fn blame(
+        &mut self,
+        flow: &Flow,
+        mut keys: &[RowKey],
+        sql: impl Fn(&[RowKey]) -> Vec<String>,
+        error: Error,
+    ) -> Error {
+        while !keys.is_empty() {
+            let (half, rest) = keys.split_at(keys.len().div_ceil(2));
+            match self.all_or_none(&sql(half)).await {
+                Ok(()) => keys = rest,
+                Err(error) if error.is_temporary() => return error,
+                Err(error) if half.len() == 1 => {
+                    return Error::Stop(format!(
+                        "{} cannot be copied: {error}; change the row and resume the workflow",
+                        flow.row(&half[0])
+                    ));
+                }
+                Err(_) => keys = half,
+            }
+        }
+        Error::Temporary(format!(
+            "a row of {} could not be copied, but has changed since: {error}",
+            flow.table
+        ))
+    }
+}

@@ -1,0 +1,12 @@
+//! What all workflows share: the loop of their process, their sessions, the schema of their state, the throttle and the
+//! comparison. They read the binary log with [`vt_client::BinlogStream`].
+
+pub mod blockers;
+pub mod compare;
+mod dictionary;
+pub mod process;
+pub mod session;
+pub mod state;
+pub mod throttle;
+pub mod verifier;
+mod vindexes;

@@ -1,0 +1,257 @@
+//! Reads definitions and sizes of tables from the server, and creates empty copies of them.
+
+use vt_planner::sharding::{COUNTER_TABLE, Column};
+
+use super::session::{Session, number};
+use crate::error::{Error, Result};
+use crate::plan::table::{Index, Name, Table, joined, list, literal, quoted};
+use crate::plan::{
+    flow::Flow,
+    key::{Encoding, Key, RowKey},
+};
+
+fn is_named(name: &Name) -> String {
+    format!(
+        "table_schema = {} AND table_name = {}",
+        literal(&name.schema),
+        literal(&name.table)
+    )
+}
+
+impl Session {
+    /// In the order of their bytes, which is the same on every server. Without the routers' counters.
+    pub async fn tables(&mut self, schema: &str) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_type = 'BASE TABLE'",
+            literal(schema)
+        );
+        let mut tables = self.column(&sql).await?;
+        tables.retain(|it| it != COUNTER_TABLE);
+        tables.sort();
+        Ok(tables)
+    }
+
+    pub async fn create_counter_table(
+        &mut self,
+        id: u64,
+        schema: &str,
+        columns: &str,
+    ) -> Result<()> {
+        let table = Name::new(schema, COUNTER_TABLE);
+        match self.exists(&table).await? {
+            true => Ok(()),
+            false => {
+                self.ddl(id, &format!("CREATE TABLE IF NOT EXISTS {table} {columns}"))
+                    .await
+            }
+        }
+    }
+
+    pub async fn exists(&mut self, name: &Name) -> Result<bool> {
+        let sql = format!(
+            "SELECT COUNT(*) FROM information_schema.tables WHERE {} AND table_type = 'BASE TABLE'",
+            is_named(name)
+        );
+        Ok(self.number(&sql).await? > 0)
+    }
+
+    pub async fn table(&mut self, name: &Name) -> Result<Table> {
+        let filter = is_named(name);
+        let sql = format!(
+            "SELECT column_name, data_type, column_type, collation_name, extra, is_nullable, column_default IS NOT NULL, column_default \
+             FROM information_schema.columns WHERE {filter} ORDER BY ordinal_position"
+        );
+        let column = |[
+            name,
+            kind,
+            whole,
+            collation,
+            extra,
+            is_nullable,
+            has_default,
+            default,
+        ]: [String; 8]| Column {
+            is_nullable: is_nullable == "YES",
+            default: (has_default == "1").then(|| "DEFAULT".to_owned()),
+            default_expression: extra.contains("DEFAULT_GENERATED").then_some(default),
+            ..Column::described(&name, &kind, &whole, &collation, &extra)
+        };
+        let columns = Vec::from_iter(self.texts(&sql).await?.into_iter().map(column));
+        if columns.is_empty() {
+            return Err(Error::TableChanged(format!(
+                "table {name} does not exist: cancel or complete the workflow"
+            )));
+        }
+        let sql = format!(
+            "SELECT index_name, non_unique, IF(sub_part IS NULL, column_name, '') FROM information_schema.statistics \
+             WHERE {filter} AND index_type = 'BTREE' AND is_visible = 'YES' ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index"
+        );
+        let parts: Vec<[String; 3]> = self.texts(&sql).await?;
+        let indexes = parts
+            .chunk_by(|one, other| one[0] == other[0])
+            .map(|parts| Index {
+                name: parts[0][0].clone(),
+                is_unique: parts[0][1] == "0",
+                columns: parts.iter().map(|it| it[2].to_lowercase()).collect(),
+            });
+        let sql = format!(
+            "SELECT generation_expression FROM information_schema.columns WHERE {filter} AND generation_expression <> '' \
+             UNION ALL SELECT expression FROM information_schema.statistics WHERE {filter} AND expression IS NOT NULL"
+        );
+        Ok(Table {
+            expressions: self.column(&sql).await?,
+            name: name.table.clone(),
+            columns,
+            indexes: indexes.collect(),
+        })
+    }
+
+    /// InnoDB's estimates of rows and bytes.
+    pub async fn size(&mut self, name: &Name) -> Result<(u64, u64)> {
+        self.size_where(&is_named(name)).await
+    }
+
+    /// The same for all tables that meet a condition.
+    pub async fn size_where(&mut self, condition: &str) -> Result<(u64, u64)> {
+        let sql = format!(
+            "SELECT SUM(table_rows), SUM(data_length + index_length) FROM information_schema.tables WHERE {condition}"
+        );
+        let [rows, bytes] = self.texts(&sql).await?.pop().unwrap_or_default();
+        Ok((number(&rows), number(&bytes)))
+    }
+
+    /// They have definers, so the agent's account cannot create them in the shards.
+    pub async fn stored_objects(&mut self, schemas: &[String]) -> Result<Vec<String>> {
+        let schemas = list(schemas);
+        let sql = format!(
+            "SELECT DISTINCT 'view', table_name FROM information_schema.views WHERE table_schema IN ({schemas}) \
+             UNION ALL SELECT DISTINCT 'trigger', trigger_name FROM information_schema.triggers WHERE trigger_schema IN ({schemas}) \
+             UNION ALL SELECT DISTINCT LOWER(routine_type), routine_name FROM information_schema.routines WHERE routine_schema IN ({schemas}) \
+             UNION ALL SELECT DISTINCT 'event', event_name FROM information_schema.events WHERE event_schema IN ({schemas}) \
+             UNION ALL SELECT DISTINCT CONCAT(engine, ' table'), table_name FROM information_schema.tables WHERE table_schema IN ({schemas}) AND engine <> 'InnoDB'"
+        );
+        let found = self.texts(&sql).await?.into_iter();
+        Ok(found.map(|[kind, name]| format!("{kind} {name} cannot be copied to the shards; drop it, and create it again after `vtctl workflow complete`")).collect())
+    }
+
+    /// MySQL scans the whole table for each range of an ENUM, or of columns in mixed order.
+    pub async fn has_ranges(&mut self, name: &Name, key: &Key) -> Result<bool> {
+        let orders = format!(
+            "SELECT COUNT(DISTINCT collation) FROM information_schema.statistics WHERE {} AND index_name = {}",
+            is_named(name),
+            literal(&key.index)
+        );
+        let first = key.columns.first();
+        Ok(first.is_some_and(|it| it.encoding != Encoding::Enum)
+            && self.number(&orders).await? == 1)
+    }
+
+    /// A key that ends a range of about `rows` rows after `from`, over all of a flow's sources. None: the rest is smaller.
+    pub async fn range_end(
+        &mut self,
+        flow: &Flow,
+        from: Option<&str>,
+        rows: u64,
+    ) -> Result<Option<RowKey>> {
+        let (key, mut to) = (&flow.source_key, None::<RowKey>);
+        let offset = rows.div_ceil(flow.sources.len() as u64) - 1;
+        // Each source can only shorten the range, so the server does all comparisons of keys.
+        for source in &flow.sources {
+            let sql = format!(
+                "SELECT {} FROM {source} FORCE INDEX ({}) WHERE {} ORDER BY {} LIMIT 1 OFFSET {offset}",
+                key.select(),
+                quoted(&key.index),
+                key.is_within(from, to.as_deref()),
+                key.names()
+            );
+            let found = self.rows(&sql).await?.pop();
+            to = found.and_then(|it| key.of_result(&it)).or(to);
+        }
+        Ok(to)
+    }
+
+    /// The largest AUTO_INCREMENT counter among tables of one name; 0 if they have none.
+    pub async fn next_id(&mut self, tables: &[Name]) -> Result<u64> {
+        let sql = format!(
+            "SELECT MAX(auto_increment) FROM information_schema.tables WHERE table_schema IN ({}) AND table_name = {}",
+            joined(tables.iter().map(|it| literal(&it.schema)), ", "),
+            literal(tables.first().map_or("", |it| &it.table))
+        );
+        self.number(&sql).await
+    }
+
+    /// The table's CHECK and FOREIGN KEY clauses.
+    pub async fn constraints(&mut self, name: &Name) -> Result<Vec<String>> {
+        let shown = self.texts(&format!("SHOW CREATE TABLE {name}")).await?;
+        let [_, definition] = shown.into_iter().next().unwrap_or_default();
+        let lines = definition
+            .lines()
+            .filter(|it| it.starts_with("  CONSTRAINT `"));
+        Ok(lines
+            .map(|it| it.trim().trim_end_matches(',').to_owned())
+            .collect())
+    }
+
+    /// With the defaults of the schema `like`, which tables that are created or altered there would get.
+    pub async fn create_schema(&mut self, id: u64, schema: &str, like: &str) -> Result<()> {
+        let sql = format!(
+            "SELECT default_collation_name, default_encryption = 'YES' FROM information_schema.schemata WHERE schema_name = {}",
+            literal(like)
+        );
+        let [collation, is_encrypted] = self
+            .texts(&sql)
+            .await?
+            .pop()
+            .ok_or_else(|| Error::Temporary(format!("schema {like} does not exist")))?;
+        let encryption = if is_encrypted == "1" {
+            " ENCRYPTION 'Y'"
+        } else {
+            ""
+        };
+        let sql = format!(
+            "CREATE DATABASE IF NOT EXISTS {} COLLATE {collation}{encryption}",
+            quoted(schema)
+        );
+        self.ddl(id, &sql).await
+    }
+
+    pub async fn drop_schema(&mut self, id: u64, schema: &str) -> Result<()> {
+        self.ddl(id, &format!("DROP DATABASE IF EXISTS {}", quoted(schema)))
+            .await
+    }
+
+    /// An empty table like `source`, with its constraints under their own names. Foreign keys refer to the tables of the
+    /// new table's schema.
+    pub async fn create_like(
+        &mut self,
+        id: u64,
+        target: &Name,
+        source: &Name,
+        constraints: &[String],
+    ) -> Result<()> {
+        // SHOW CREATE TABLE would lose characters of four bytes in defaults and ENUM members.
+        self.ddl(id, &format!("CREATE TABLE {target} LIKE {source}"))
+            .await?;
+        if constraints.is_empty() {
+            return Ok(());
+        }
+        // LIKE has left foreign keys out, and has given new names to checks.
+        let sql = format!(
+            "SELECT constraint_name FROM information_schema.table_constraints WHERE {} AND constraint_type = 'CHECK'",
+            is_named(target)
+        );
+        let drops = self
+            .column(&sql)
+            .await?
+            .into_iter()
+            .map(|it| format!("DROP CHECK {}", quoted(&it)));
+        let adds = constraints.iter().map(|it| format!("ADD {it}"));
+        for clauses in [joined(drops, ", "), joined(adds, ", ")] {
+            if !clauses.is_empty() {
+                self.ddl(id, &format!("ALTER TABLE {target} {clauses}"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

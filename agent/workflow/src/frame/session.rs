@@ -1,0 +1,196 @@
+//! The engine's connection to mysqld, with the session variables that make a copy exact.
+
+use std::time::Duration;
+
+use vt_backup::Server;
+use vt_client::{Connection, Row};
+use vt_proto::{gtid::GtidSet, workflow::Mark};
+use vt_sql::base_table::hold_tables;
+use vt_sql::ddl::{AlterSettings, NameCase};
+
+use crate::error::{Error, Result};
+use crate::plan::{
+    environment::Environment,
+    flow::Flow,
+    key::RowKey,
+    table::{joined, literal},
+};
+
+/// One statement copies a bounded number of rows, but its commit may wait for a replica, and a row may be huge.
+const STATEMENT_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// Bounds the keys in one statement.
+pub const BATCH_BYTES_MAX: usize = 512 << 10;
+/// Which rows of `performance_schema` are of applications.
+pub const IS_APPLICATION: &str =
+    "NOT REGEXP '^(vt_admin|vt_clone|vt_stream|vtr_.*|event_scheduler|system user)$'";
+
+/// READ COMMITTED lets INSERT ... SELECT read without locks. Strict mode turns every value that does not fit into an
+/// error, but zero dates and ids of 0 are kept. Without autocommit, a transaction does not release LOCK TABLES.
+const SETTINGS: &str = "SET SESSION transaction_isolation = 'READ-COMMITTED', autocommit = 0, \
+    sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', \
+    character_set_results = binary, foreign_key_checks = 0, unique_checks = 1, lock_wait_timeout = 1, \
+    information_schema_stats_expiry = 0, range_optimizer_max_mem_size = 0, sql_safe_updates = 0, sql_big_selects = 1, \
+    sql_select_limit = 18446744073709551615, max_execution_time = 0, sql_quote_show_create = 1, completion_type = 0, \
+    sql_require_primary_key = 0, binlog_rows_query_log_events = 0, net_write_timeout = 86400, wait_timeout = 86400";
+
+pub struct Session {
+    pub connection: Connection,
+    /// The last statement of [`Self::adapt_to`].
+    adapted: String,
+}
+
+pub fn text(field: Option<&Option<impl AsRef<[u8]>>>) -> String {
+    let bytes = field.and_then(Option::as_ref).map(AsRef::as_ref);
+    String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
+}
+
+pub fn number(text: &str) -> u64 {
+    text.parse().unwrap_or(0)
+}
+
+impl Session {
+    pub async fn open(server: &Server) -> Result<Self> {
+        Self::with_settings(server, SETTINGS).await
+    }
+
+    pub async fn with_settings(server: &Server, settings: &str) -> Result<Self> {
+        let connection = Connection::open(&server.address, &server.account).await;
+        let mut session = Self {
+            connection: connection.map_err(|error| Error::Temporary(format!("mysqld: {error}")))?,
+            adapted: String::new(),
+        };
+        session.run(settings).await?;
+        Ok(session)
+    }
+
+    /// Sets the time zone and the modes that a flow needs.
+    pub async fn adapt_to(&mut self, flow: &Flow) -> Result<()> {
+        let sql = flow.session_settings();
+        if sql != self.adapted {
+            self.run(&sql).await?;
+            self.adapted = sql;
+        }
+        Ok(())
+    }
+
+    /// Adapts to a flow, and keeps DDL away from its tables until the transaction ends.
+    pub async fn begin_writing(&mut self, flow: &Flow) -> Result<()> {
+        self.adapt_to(flow).await?;
+        let lookups = flow.lookups.iter().flat_map(|it| &it.tables);
+        let tables = flow.sources.iter().chain(&flow.targets).chain(lookups);
+        self.run(&hold_tables(tables)).await.map(drop)
+    }
+
+    /// Runs one statement with a user's settings, and with the server's defaults for the others. Commits first, because
+    /// `explicit_defaults_for_timestamp` cannot be set in a transaction.
+    pub async fn rows_with(&mut self, settings: &AlterSettings, sql: &str) -> Result<Vec<Row>> {
+        self.run("COMMIT").await?;
+        let names = AlterSettings::NAMES;
+        let wanted = joined(
+            names.map(|it| format!("@{it} = @@{it}, {it} = {}", settings.value(it))),
+            ", ",
+        );
+        self.run(&format!(
+            "SET @collation = @@collation_connection, {wanted}"
+        ))
+        .await?;
+        let outcome = self.rows(sql).await;
+        self.run("COMMIT").await?;
+        let own = joined(names.map(|it| format!("{it} = @{it}")), ", ");
+        self.run(&format!("SET {own}, collation_connection = @collation"))
+            .await?;
+        outcome
+    }
+
+    pub async fn environment(&mut self, settings: &AlterSettings) -> Result<Environment> {
+        let sql = "SELECT @@time_zone, @@sql_mode, @@system_time_zone, TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
+        let row = self
+            .rows_with(settings, sql)
+            .await?
+            .pop()
+            .unwrap_or_default();
+        let [zone, mode, system_zone, offset] = std::array::from_fn(|at| text(row.get(at)));
+        let mut settings = settings.clone();
+        for (name, value) in [("time_zone", &zone), ("sql_mode", &mode)] {
+            settings.set(name, value).ok_or_else(|| {
+                Error::Stop(format!(
+                    "a workflow cannot use the {name} {value}; choose another"
+                ))
+            })?;
+        }
+        let is_fixed =
+            zone.contains(':') || zone == "UTC" || zone == "SYSTEM" && system_zone == "UTC";
+        Ok(Environment {
+            settings,
+            utc_offset: offset.parse().ok().filter(|_| is_fixed),
+        })
+    }
+
+    pub async fn rows(&mut self, sql: &str) -> Result<Vec<Row>> {
+        Ok(self.connection.query(sql, STATEMENT_TIME_MAX).await?)
+    }
+
+    /// Returns the number of affected rows.
+    pub async fn run(&mut self, sql: &str) -> Result<u64> {
+        self.rows(sql).await?;
+        Ok(self.connection.affected_rows)
+    }
+
+    /// Runs DDL that concerns no table of applications.
+    pub async fn ddl(&mut self, id: u64, sql: &str) -> Result<()> {
+        let marked = format!("{}{sql}", Mark::Internal.comment(id));
+        self.run(&marked).await.map(drop)
+    }
+
+    /// NULL is an empty text.
+    pub async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+        let rows = self.rows(sql).await?;
+        Ok(Vec::from_iter(
+            rows.iter()
+                .map(|row| std::array::from_fn(|at| text(row.get(at)))),
+        ))
+    }
+
+    pub async fn column(&mut self, sql: &str) -> Result<Vec<String>> {
+        Ok(self.texts::<1>(sql).await?.into_flattened())
+    }
+
+    pub async fn number(&mut self, sql: &str) -> Result<u64> {
+        Ok(number(&self.column(sql).await?.concat()))
+    }
+
+    pub async fn name_case(&mut self) -> Result<NameCase> {
+        Ok(
+            match self.number("SELECT @@lower_case_table_names").await? {
+                0 => NameCase::Sensitive,
+                _ => NameCase::Insensitive,
+            },
+        )
+    }
+
+    /// What is committed, visible and acknowledged. The binary log may have more, which a failover can take back.
+    pub async fn executed(&mut self) -> Result<GtidSet> {
+        let sql = "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE NOT @@GLOBAL.read_only";
+        let set = self.column(sql).await?.pop().and_then(|it| it.parse().ok());
+        set.ok_or_else(|| Error::Temporary("the primary is read-only".to_owned()))
+    }
+
+    /// Waits until no earlier session with this name is left: its last statement may still commit.
+    pub async fn claim(&mut self, name: &str) -> Result<()> {
+        match self
+            .number(&format!("SELECT GET_LOCK({}, 2)", literal(name)))
+            .await?
+        {
+            1 => Ok(()),
+            _ => Err(Error::Temporary(
+                "an earlier session of the workflow is still ending".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Divides keys so that each statement stays far below `max_allowed_packet`.
+pub fn short_lists(keys: &[RowKey]) -> impl Iterator<Item = &[RowKey]> {
+    let longest = keys.iter().map(String::len).max().unwrap_or(0);
+    keys.chunks((BATCH_BYTES_MAX / (longest + 3)).max(1))
+}

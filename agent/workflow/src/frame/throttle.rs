@@ -1,0 +1,55 @@
+//! Lets a copy or a comparison yield to applications: measures their load, and asks [`Throttle`] what follows from it.
+
+use std::time::{Duration, Instant};
+
+use vt_proto::workflow::Pace;
+
+use super::session::{IS_APPLICATION, Session, number};
+use crate::error::Result;
+use crate::plan::throttle::{Load, Throttle};
+
+/// Until it is asked again after a refusal.
+pub const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
+
+pub struct Pacer {
+    throttle: Throttle,
+    pub began: Instant,
+}
+
+impl Pacer {
+    pub async fn new(session: &mut Session, began: Instant) -> Result<Self> {
+        let throttle = Throttle::new(load(session).await?);
+        Ok(Self { throttle, began })
+    }
+
+    pub async fn measure(&mut self, session: &mut Session) -> Result<()> {
+        if self.throttle.wants_load(self.began.elapsed()) {
+            let load = load(session).await?;
+            self.throttle.observe(self.began.elapsed(), load);
+        }
+        Ok(())
+    }
+
+    pub fn permit(&self, pace: Pace, replica_lag_ms: u64) -> (bool, Option<String>) {
+        self.throttle
+            .permit(self.began.elapsed(), pace, replica_lag_ms)
+    }
+
+    pub fn worked_since(&mut self, began: Instant) {
+        self.throttle.worked(self.began.elapsed(), began.elapsed());
+    }
+}
+
+async fn load(session: &mut Session) -> Result<Load> {
+    let sql = format!(
+        "SELECT SUM(count_star), SUM(sum_timer_wait) DIV 1000000 \
+             FROM performance_schema.events_statements_summary_by_user_by_event_name \
+             WHERE user {IS_APPLICATION} AND event_name IN ('statement/com/Execute', 'statement/sql/select', \
+             'statement/sql/insert', 'statement/sql/update', 'statement/sql/delete', 'statement/sql/commit')"
+    );
+    let [statements, micros] = session.texts(&sql).await?.pop().unwrap_or_default();
+    Ok(Load {
+        statements: number(&statements),
+        micros: number(&micros),
+    })
+}

@@ -1,0 +1,49 @@
+//! The kinds of workflows. Each chooses a way to apply changes, by implementing that way's trait.
+
+mod alter_table;
+mod move_shards;
+mod move_tables;
+mod shard_keyspace;
+mod split_shards;
+
+use vt_backup::Server;
+use vt_proto::{
+    wire::{WorkflowCheckResult as Checked, WorkflowOrder},
+    workflow::Kind,
+};
+
+use self::{
+    alter_table::AlterTable, move_shards::MoveShards, move_tables::MoveTables,
+    shard_keyspace::ShardKeyspace, split_shards::SplitShards,
+};
+use crate::apply::{events, keys};
+use crate::error::Result;
+use crate::frame::process::{Process, workflow_of};
+
+/// Runs until the process gets no more orders. Dropping the future closes its connections, which rolls back and unlocks.
+pub async fn run(process: Process) {
+    process.run(work).await;
+}
+
+async fn work(process: &mut Process) -> Result<()> {
+    match process.kind()? {
+        Kind::AlterTable { statement, .. } => keys::work(process, &AlterTable(statement)).await,
+        Kind::ShardKeyspace(_) => keys::work(process, &ShardKeyspace).await,
+        Kind::SplitShards(_) => keys::work(process, &SplitShards).await,
+        Kind::MoveShards(_) => events::work(process, &MoveShards).await,
+        Kind::MoveTables(_) => events::work(process, &MoveTables).await,
+    }
+}
+
+/// What this primary says about a workflow before it begins. It changes nothing that is replicated.
+pub async fn check(server: &Server, order: &WorkflowOrder) -> Result<Checked> {
+    match workflow_of(order)?.kind {
+        Kind::AlterTable { statement, .. } => {
+            keys::check(server, order, &AlterTable(statement)).await
+        }
+        Kind::ShardKeyspace(_) => keys::check(server, order, &ShardKeyspace).await,
+        Kind::SplitShards(_) => keys::check(server, order, &SplitShards).await,
+        Kind::MoveShards(_) => events::check(server, order, &MoveShards).await,
+        Kind::MoveTables(_) => events::check(server, order, &MoveTables).await,
+    }
+}

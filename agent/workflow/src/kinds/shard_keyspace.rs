@@ -1,0 +1,51 @@
+//! Gives a keyspace new shards: every row goes where the new vschema puts it, and the lookups are filled anew.
+
+use vt_planner::sharding::COUNTER_TABLE;
+use vt_proto::wire::WorkflowCheckResult as Checked;
+
+use crate::apply::keys::job::{CopyKind, Counters, Job, Plan};
+use crate::apply::keys::layouts;
+use crate::error::Result;
+use crate::frame::session::Session;
+use crate::plan::{
+    layout::Extent,
+    places::{Places, Side},
+    table::Name,
+};
+
+pub struct ShardKeyspace;
+
+impl CopyKind for ShardKeyspace {
+    async fn problems(&self, session: &mut Session, job: &Job) -> Result<Checked> {
+        layouts::problems(session, job, Extent::Keyspace).await
+    }
+
+    async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()> {
+        layouts::create_shards(session, job, Extent::Keyspace).await
+    }
+
+    async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan> {
+        layouts::plan_tables(session, job, side, Extent::Keyspace).await
+    }
+
+    /// The routers' counters from an earlier time on the shards, if the switch leads there again.
+    async fn counters(
+        &self,
+        session: &mut Session,
+        places: &Places,
+        side: Side,
+    ) -> Result<Counters> {
+        let homes = match side {
+            Side::New => &places.old_homes,
+            Side::Old | Side::OldBesideShards => &places.new_homes,
+        };
+        let raised = match homes.last().map(|it| Name::new(it, COUNTER_TABLE)) {
+            Some(table) if session.exists(&table).await? => Some(table),
+            _ => None,
+        };
+        Ok(Counters {
+            raised,
+            swapped: None,
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! The checks of a request that need nothing but the records, and that requests of several kinds share.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vt_proto::{
+    ids::{KeyspaceName, ReplicaSetName},
+    topology::{Keyspace, ReplicaSet},
+};
+use vt_vschema::{Finding, Vschema, limits};
+
+use super::{
+    apply::LARGE_CHANGES_MAX,
+    codec,
+    command::{Command, LARGE_PROPOSAL_BYTES_MAX},
+    refusal::Refusal,
+    state::{State, Versioned},
+    vschema::{BESIDES, parts},
+};
+
+/// Bytes of one schema change.
+pub const TEXT_BYTES_MAX: usize = 256 * 1024;
+/// More than is added to the audit of an intent to say who asked for it.
+pub(crate) const CALLER_BYTES_MAX: usize = 1_024;
+
+pub(crate) fn refuse<T>(reason: String) -> Result<T, Refusal> {
+    Err(Refusal::Invalid { reason })
+}
+
+pub(crate) fn missing<T>(reason: String) -> Result<T, Refusal> {
+    Err(Refusal::Missing { reason })
+}
+
+pub(crate) fn list(names: impl Iterator<Item: ToString>) -> String {
+    let names: Vec<String> = names.map(|name| name.to_string()).collect();
+    names.join(", ")
+}
+
+/// What follows from many records may be more than one entry of the log holds: refused here, where all refusals are.
+pub(crate) fn whole(command: Command) -> Result<Command, Refusal> {
+    let (count, bytes) = (command.changes.len(), codec::encode_command(&command).len());
+    if count > LARGE_CHANGES_MAX || bytes + CALLER_BYTES_MAX > LARGE_PROPOSAL_BYTES_MAX {
+        return refuse(format!(
+            "{count} records of {bytes} bytes would change, but the limit of one change is {LARGE_CHANGES_MAX} records and {LARGE_PROPOSAL_BYTES_MAX} bytes: \
+             first remove tables from the vschema in several steps"
+        ));
+    }
+    Ok(command)
+}
+
+/// The keyspace, or that there is none.
+pub fn known_keyspace<'a>(
+    state: &'a State,
+    name: &KeyspaceName,
+) -> Result<&'a Versioned<Keyspace>, Refusal> {
+    match state.keyspaces.get(name) {
+        Some(keyspace) => Ok(keyspace),
+        None => missing(format!(
+            "there is no keyspace {name}; the keyspaces are: {}",
+            list(state.keyspaces.keys())
+        )),
+    }
+}
+
+pub(crate) fn the_set<'a>(
+    state: &'a State,
+    name: Option<&ReplicaSetName>,
+) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
+    let names = || list(state.replica_sets.keys());
+    match name {
+        Some(name) => match state.replica_sets.get(name) {
+            Some(set) => Ok(set),
+            None => missing(format!(
+                "there is no replica set {name}; the replica sets are: {}",
+                names()
+            )),
+        },
+        None => match (state.replica_sets.values().next(), state.replica_sets.len()) {
+            (Some(set), 1) => Ok(set),
+            (None, _) => refuse("there is no replica set yet: start agents first".to_owned()),
+            (Some(_), _) => refuse(format!("name one of the replica sets: {}", names())),
+        },
+    }
+}
+
+/// The replica set of a new keyspace.
+pub(crate) fn a_home<'a>(
+    state: &'a State,
+    name: Option<&ReplicaSetName>,
+) -> Result<&'a Versioned<ReplicaSet>, Refusal> {
+    let set = the_set(state, name)?;
+    let name = &set.value.name;
+    super::moves::check_unreserved(state, name).map_err(Refusal::invalid)?;
+    match state.follows.contains_key(name) {
+        true => refuse(format!(
+            "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"
+        )),
+        false => Ok(set),
+    }
+}
+
+/// `after` has all parts that the vschema would have, and `given` the new ones. A vschema that was built beyond the
+/// limits in small steps may still be changed, as long as it does not grow.
+pub(crate) fn check_limits(
+    state: &State,
+    keyspace: &KeyspaceName,
+    after: &BTreeMap<&str, &str>,
+    given: &[(String, String)],
+) -> Result<(), Refusal> {
+    fn size<'a>(parts: impl Iterator<Item = (&'a str, &'a str)>) -> (usize, usize) {
+        parts.fold((0, 0), |(tables, bytes), (name, spec)| {
+            (
+                tables + usize::from(name != BESIDES),
+                bytes + name.len() + spec.len(),
+            )
+        })
+    }
+    let invalid =
+        |error: limits::Exceeded| Refusal::invalid(format!("keyspace {keyspace}: {error}"));
+    let (tables, bytes) = size(after.iter().map(|(name, spec)| (*name, *spec)));
+    let (tables_before, bytes_before) = size(parts(state, keyspace));
+    if tables > tables_before || bytes > bytes_before {
+        limits::check_size(tables, bytes).map_err(invalid)?;
+    }
+    for (name, spec) in given {
+        // A table stands in the object `tables` of the document.
+        limits::check_depth(spec, if name == BESIDES { 0 } else { 2 }).map_err(invalid)?;
+    }
+    Ok(())
+}
+
+/// What a change breaks between keyspaces. An error that was there before must not keep people from changing something else.
+pub(crate) fn new_errors(before: &Vschema, after: &Vschema) -> Vec<Finding> {
+    let mut findings = after.check();
+    findings.retain(Finding::is_error);
+    if !findings.is_empty() {
+        let known = before.check();
+        let known: BTreeSet<_> = known.iter().map(|it| (&it.place, &it.message)).collect();
+        findings.retain(|it| !known.contains(&(&it.place, &it.message)));
+    }
+    findings
+}

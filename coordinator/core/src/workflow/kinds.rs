@@ -1,0 +1,102 @@
+//! What differs between the kinds of workflows. Each kind is one file that implements [`WorkflowKind`].
+
+mod alter_table;
+mod move_shards;
+mod move_tables;
+mod shard_keyspace;
+mod split_shards;
+
+use vt_proto::{
+    ids::KeyspaceName,
+    moves::Method,
+    topology::ReplicaSet,
+    wire::{WorkflowAction as Action, WorkflowCheckResult as Checked, WorkflowRoute},
+    workflow::{Kind, Workflow, WorkflowState},
+};
+use vt_vschema::RoutingRule;
+
+use super::layouts::{self, Layout, Switched};
+use super::situation::{Decision, Situation, lacks_room};
+use crate::{
+    health::Health,
+    log::{command::RecordValue, refusal::Refusal, state::State},
+};
+
+pub(crate) fn of(kind: &Kind) -> Box<dyn WorkflowKind + '_> {
+    match kind {
+        Kind::AlterTable { statement, .. } => Box::new(alter_table::AlterTable(statement)),
+        Kind::ShardKeyspace(it) => Box::new(shard_keyspace::ShardKeyspace(it)),
+        Kind::SplitShards(it) => Box::new(split_shards::SplitShards(it)),
+        Kind::MoveShards(it) => Box::new(move_shards::MoveShards(it)),
+        Kind::MoveTables(it) => Box::new(move_tables::MoveTables(it)),
+    }
+}
+
+/// The defaults suit a kind that copies within one server, and whose switch changes nothing but its [`Workflow::layout`].
+pub(crate) trait WorkflowKind {
+    /// Refuses a request that the records do not allow, or completes it with what follows from them.
+    fn accept(&self, state: &State, keyspace: &KeyspaceName) -> Result<Kind, Refusal>;
+
+    /// For a move: adds to what the old primary has found, and chooses the method. `target` is what the new one has found.
+    fn judge(&self, _: &State, _: &Health, _: &KeyspaceName, _: &mut Checked, _target: &Checked) {}
+
+    /// The first record of an accepted workflow, and a replica set that changes in the same commit.
+    fn begin(&self, situation: Situation<'_>) -> Result<(Workflow, Option<ReplicaSet>), Refusal> {
+        Ok((situation.workflow.clone(), None))
+    }
+
+    /// Refuses an operator's request that other kinds would allow.
+    fn check_action(&self, _: Situation<'_>, _: Action) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// The next step, if one is due.
+    fn decide(&self, situation: Situation<'_>) -> Option<Decision> {
+        situation.decide_rename(|_| None)
+    }
+
+    /// A state that the primaries' reports do not show, and what the workflow waits for in it.
+    fn status(&self, _: Situation<'_>) -> Option<(WorkflowState, String)> {
+        None
+    }
+
+    /// The schemas that had the tables at the start. None: all that the keyspace has on a primary.
+    fn schemas(&self, workflow: &Workflow) -> Option<Vec<String>> {
+        workflow
+            .layout(false)
+            .map(|_| layouts::schemas(workflow, false))
+    }
+
+    /// What else is written together with the workflow's own record. `state` has the records as they were before.
+    fn records(&self, _: &State, _next: &Workflow) -> Vec<RecordValue> {
+        Vec::new()
+    }
+
+    /// For restores: takes back what a switch did to the keyspace.
+    fn undo<'a>(&self, switched: &Switched<'a>, layout: &mut Layout<'a>) {
+        layouts::undo(switched, &mut layout.shards);
+    }
+
+    /// What routers must hold, and keep DDL away from.
+    fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
+        vec![layouts::route(workflow)]
+    }
+
+    /// The routing rules that it adds to one of its keyspaces.
+    fn routing_rules(&self, _: &Workflow, _: &KeyspaceName) -> Vec<RoutingRule> {
+        Vec::new()
+    }
+}
+
+/// Joins what the old and the new primary have found, and chooses the method.
+pub fn judge(state: &State, health: &Health, new: &Workflow, both: [Checked; 2]) -> Checked {
+    let [mut checked, target] = both;
+    checked.problems.extend_from_slice(&target.problems);
+    of(&new.kind).judge(state, health, &new.keyspace, &mut checked, &target);
+    if let (Some(moved), Method::Copy) = (new.as_move(), checked.move_method()) {
+        checked.problems.append(&mut checked.copy_problems);
+        let problem = lacks_room(state, health, &moved.to, checked.bytes);
+        checked.problems.extend(problem);
+    }
+    checked
+}

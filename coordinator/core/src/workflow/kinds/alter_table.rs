@@ -1,0 +1,80 @@
+//! An online schema change: every primary of the keyspace copies one table. No record but its own changes at the switch.
+
+use vt_proto::{
+    backups::DAY_MS,
+    ids::KeyspaceName,
+    wire::{WorkflowReport, WorkflowRoute},
+    workflow::{Kind, Phase, Workflow},
+};
+use vt_sql::{
+    LexOptions,
+    ddl::{AlterSettings, TableChange},
+};
+
+use super::WorkflowKind;
+use crate::log::checks::{TEXT_BYTES_MAX, refuse};
+use crate::log::{refusal::Refusal, state::State};
+use crate::workflow::situation::{Decision, Situation};
+
+/// With its statement.
+pub struct AlterTable<'a>(pub &'a str);
+
+impl WorkflowKind for AlterTable<'_> {
+    fn accept(&self, _: &State, keyspace: &KeyspaceName) -> Result<Kind, Refusal> {
+        let statement = self.0;
+        if statement.len() > TEXT_BYTES_MAX {
+            return refuse(format!(
+                "the statement has {} bytes, but the limit for an online schema change is {TEXT_BYTES_MAX}",
+                statement.len()
+            ));
+        }
+        let (_, statement) = AlterSettings::detach(statement);
+        let change = TableChange::parse(statement, &LexOptions::default());
+        let is_own = |it: &TableChange| it.schema.as_ref().is_none_or(|it| it == keyspace.as_str());
+        let Some(change) = change.filter(is_own) else {
+            return refuse(format!(
+                "the statement is not one ALTER TABLE, CREATE INDEX or DROP INDEX for a table of {keyspace}"
+            ));
+        };
+        vt_sql::check_change([statement], keyspace.as_str())
+            .map_err(|error| Refusal::invalid(error.to_string()))?;
+        Ok(Kind::AlterTable {
+            table: change.table,
+            statement: self.0.to_owned(),
+        })
+    }
+
+    fn decide(&self, situation: Situation<'_>) -> Option<Decision> {
+        let mut decision = situation.decide_rename(|reports| ends_way_back(situation, reports))?;
+        // Restores do not need the earlier switches.
+        let switches = &mut decision.0.switches;
+        switches.drain(..switches.len().saturating_sub(1));
+        Some(decision)
+    }
+
+    /// After the switch DDL is allowed, and completes the workflow.
+    fn routes(&self, _: &State, workflow: &Workflow) -> Vec<WorkflowRoute> {
+        let holds = workflow.phase == Phase::Switching;
+        let guards = holds || !workflow.switched && workflow.phase != Phase::Cleaning;
+        Vec::from_iter(guards.then(|| WorkflowRoute {
+            name: workflow.name(),
+            table: workflow.table().unwrap_or_default().to_owned(),
+            holds,
+            ..WorkflowRoute::default()
+        }))
+    }
+}
+
+/// Why a schema change can no longer be reverted.
+fn ends_way_back(situation: Situation<'_>, reports: &[&WorkflowReport]) -> Option<&'static str> {
+    let workflow = situation.workflow;
+    if !workflow.switched || workflow.phase != Phase::Running || workflow.is_unverified() {
+        return None;
+    }
+    if reports.iter().any(|it| it.table_changed) {
+        return Some("its table has been changed again");
+    }
+    let switched_ms = workflow.switches.last()?.time_ms;
+    let is_old = situation.now.unix_ms.saturating_sub(switched_ms) >= DAY_MS;
+    (is_old && !workflow.switch_wanted).then_some("its switch is a day old")
+}

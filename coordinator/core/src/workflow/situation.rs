@@ -1,0 +1,248 @@
+//! What the primaries report about a workflow, and the steps that all kinds of workflows share.
+
+use std::collections::BTreeSet;
+
+use vt_proto::{
+    audit::EventKind,
+    ids::{KeyspaceName, ReplicaSetName},
+    report::Report,
+    text::bytes_text,
+    topology::Phase as SetPhase,
+    wire::{WorkflowReport, WorkflowStep as Step},
+    workflow::{Phase, Switch, UNVERIFIED, Workflow},
+};
+
+use crate::{event::Now, health::Health, log::state::State};
+
+/// A switch begins only while the copy and all replicas are less far behind.
+pub(super) const LAG_MS_MAX: u64 = 1_000;
+/// The pause after a failed switch doubles up to this.
+const RETRY_MS_MAX: u64 = 30 * 60_000;
+/// What a copy must leave free on every disk.
+const SPARE_BYTES: u64 = 256 << 20;
+/// The failure of a switch whose outcome is unknown. It stays in the record until the primary has reported again.
+pub(super) const SILENT_PRIMARY: &str = "the primary did not report in time";
+
+/// What decisions about one workflow look at.
+#[derive(Clone, Copy)]
+pub struct Situation<'a> {
+    pub state: &'a State,
+    pub health: &'a Health,
+    pub now: Now,
+    pub workflow: &'a Workflow,
+}
+
+/// The next record, and the kind and text of its audit event.
+pub(crate) type Decision = (Workflow, EventKind, String);
+
+pub(super) fn changed(next: Workflow, message: &str) -> Decision {
+    (next, EventKind::WorkflowChanged, message.to_owned())
+}
+
+pub fn is_in_doubt(workflow: &Workflow) -> bool {
+    workflow.switch_failure == SILENT_PRIMARY
+}
+
+pub fn unfinished<'a>(
+    state: &'a State,
+    keyspace: &'a KeyspaceName,
+) -> impl Iterator<Item = &'a Workflow> {
+    let all = state.workflows.values().map(|it| &it.value);
+    all.filter(move |it| it.involves(keyspace) && !it.is_finished())
+}
+
+pub fn sets(state: &State, workflow: &Workflow) -> BTreeSet<ReplicaSetName> {
+    if let Some(moved) = workflow.as_move() {
+        return [moved.from.clone(), moved.to.clone()].into();
+    }
+    if let Some(set) = workflow.home() {
+        return [set.clone()].into();
+    }
+    let shards = state.shards_in(&workflow.keyspace);
+    shards.map(|it| it.value.replica_set.clone()).collect()
+}
+
+/// Why a tablet of this replica set has no room to copy so many bytes. The copy also passes through the binary log.
+pub fn lacks_room(
+    state: &State,
+    health: &Health,
+    set: &ReplicaSetName,
+    bytes: u64,
+) -> Option<String> {
+    let needed = bytes.saturating_mul(2).saturating_add(SPARE_BYTES);
+    state.tablets_of(set).find_map(|tablet| {
+        let alias = &tablet.value.alias;
+        let free = health.get(alias)?.report.disk_free_bytes?;
+        (free < needed).then(|| {
+            format!(
+                "{alias} has {} of free disk space, but the copy and its binary log need {}; make room",
+                bytes_text(free),
+                bytes_text(needed)
+            )
+        })
+    })
+}
+
+impl<'a> Situation<'a> {
+    /// The report of a replica set's primary, if that accepts writes.
+    pub(super) fn open_primary(&self, set: &ReplicaSetName) -> Option<&'a Report> {
+        let set = &self.state.replica_sets.get(set)?.value;
+        let report = self.health.answer(set.primary.as_ref()?, self.now)?;
+        (set.phase == SetPhase::Stable && report.serving == Some(set.epoch)).then_some(report)
+    }
+
+    /// What the open primary of a replica set reports about the present order.
+    pub(crate) fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
+        let mut reports = self.open_primary(set)?.workflows.as_ref()?.reports.iter();
+        reports.find(|it| (it.id, it.order) == (self.workflow.id, self.workflow.order))
+    }
+
+    /// None unless all primaries have reported.
+    pub fn reports(&self) -> Option<Vec<&'a WorkflowReport>> {
+        let sets = sets(self.state, self.workflow);
+        sets.iter().map(|set| self.report(set)).collect()
+    }
+
+    /// A clock that was set back must not prolong a pause or a hold by as much.
+    pub(super) fn age_ms(&self) -> u64 {
+        self.now.unix_ms.abs_diff(self.workflow.changed_ms)
+    }
+
+    pub(super) fn in_phase(&self, phase: Phase) -> Workflow {
+        Workflow {
+            phase,
+            ..self.workflow.clone()
+        }
+    }
+
+    pub(super) fn finished(&self) -> Decision {
+        let message = match self.workflow.switched {
+            true => "is completed",
+            false => "is cancelled",
+        };
+        (
+            self.in_phase(Phase::Finished),
+            EventKind::WorkflowFinished,
+            message.to_owned(),
+        )
+    }
+
+    pub(super) fn stopped(&self, error: String) -> Decision {
+        let stopped = Workflow {
+            error: Some(error),
+            ..self.in_phase(Phase::Running)
+        };
+        // The reason may quote a row, so it stays out of the audit log.
+        let message = format!("has stopped: see `vtctl workflow show {}`", stopped.name());
+        (stopped, EventKind::WorkflowStopped, message)
+    }
+
+    /// The primary keeps the old tables by itself; this tells the operator. A cleanup stays one, because other replica sets
+    /// may have dropped theirs.
+    pub(super) fn failed_verification(&self, reports: &[&WorkflowReport]) -> Option<Decision> {
+        let workflow = Some(self.workflow).filter(|it| !it.is_unverified() && !it.is_finished())?;
+        let report = reports.iter().find(|it| it.error.starts_with(UNVERIFIED))?;
+        let (mut next, kind, message) = self.stopped(report.error.clone());
+        if workflow.phase == Phase::Cleaning {
+            next.phase = Phase::Cleaning;
+        }
+        Some((next, kind, message))
+    }
+
+    pub(super) fn follow_switch(&self, gtid: &str) -> Decision {
+        let forward = !self.workflow.switched;
+        let mut next = Workflow {
+            switched: forward,
+            switch_wanted: false,
+            force: false,
+            error: None,
+            failed_switches: 0,
+            switch_failure: String::new(),
+            ..self.in_phase(Phase::Running)
+        };
+        next.switches.push(Switch {
+            forward,
+            gtid: gtid.to_owned(),
+            time_ms: self.now.unix_ms,
+            ..Switch::default()
+        });
+        let message = if forward {
+            "has switched to the new tables"
+        } else {
+            "has switched back to the old tables"
+        };
+        (next, EventKind::WorkflowSwitched, message.to_owned())
+    }
+
+    pub(super) fn disk_problem(&self) -> Option<String> {
+        sets(self.state, self.workflow).iter().find_map(|set| {
+            let report = self.report(set).filter(|it| it.step() == Step::Copying)?;
+            let left = u128::from(report.rows_total.saturating_sub(report.rows_done));
+            let bytes =
+                u128::from(report.bytes_total) * left / u128::from(report.rows_total.max(1));
+            let problem = lacks_room(self.state, self.health, set, bytes as u64)?;
+            Some(format!("{problem} and resume the workflow"))
+        })
+    }
+
+    /// Why a switch cannot begin now, although the copy is complete.
+    pub(super) fn obstacle(&self, reports: &[&WorkflowReport]) -> Option<String> {
+        if let Some(report) = reports.iter().find(|it| !it.waits_for.is_empty()) {
+            return Some(report.waits_for.clone());
+        }
+        if reports.iter().any(|it| it.lag_ms >= LAG_MS_MAX) {
+            return Some("the copy is behind".to_owned());
+        }
+        let sets = sets(self.state, self.workflow);
+        let sets = sets.iter().filter_map(|it| self.state.replica_sets.get(it));
+        // Until a replica has applied the switch, the new routing finds no tables there.
+        let mut ackers = sets.flat_map(|it| &it.value.ackers);
+        let lag_ms = |alias| {
+            self.health
+                .answer(alias, self.now)?
+                .replication
+                .as_ref()?
+                .lag_ms
+        };
+        let behind = ackers.find(|it| lag_ms(it) >= Some(LAG_MS_MAX))?;
+        Some(format!("replica {behind} is behind"))
+    }
+
+    pub(super) fn is_copied(&self, reports: &[&WorkflowReport]) -> bool {
+        let is_copied =
+            |it: &&WorkflowReport| it.step() == Step::Following && it.diff == self.workflow.diff;
+        reports.iter().all(is_copied)
+    }
+
+    pub(super) fn begin_switch(&self, reports: &[&WorkflowReport]) -> Option<Decision> {
+        let workflow = self.workflow;
+        let pause_ms = match workflow.failed_switches {
+            0 => 0,
+            count => RETRY_MS_MAX.min(500 << count.min(20)),
+        };
+        // A replica set that has switched alone cannot stay so.
+        let is_half_switched = reports
+            .iter()
+            .any(|it| it.switched == Some(!workflow.switched));
+        let is_due = (workflow.switch_wanted || is_half_switched) && self.age_ms() >= pause_ms;
+        (is_due && self.is_copied(reports) && self.obstacle(reports).is_none())
+            .then(|| changed(self.in_phase(Phase::Switching), "is switching"))
+    }
+
+    pub(super) fn failed_switch(&self, why: String) -> Decision {
+        let message = format!("could not switch, and will try again: {why}");
+        let next = Workflow {
+            failed_switches: self.workflow.failed_switches.saturating_add(1),
+            switch_failure: why,
+            ..self.in_phase(Phase::Running)
+        };
+        changed(next, &message)
+    }
+
+    /// Ends the doubt about a switch that has turned out not to have happened.
+    pub(super) fn end_doubt(&self, failure: &str, message: &str) -> Decision {
+        let mut next = self.workflow.clone();
+        failure.clone_into(&mut next.switch_failure);
+        changed(next, message)
+    }
+}
