@@ -3,9 +3,9 @@
 //! The order depends only on the position, not on which server answers first. Debezium needs that: after a restart it
 //! reads its last transaction again, and skips as many events as it had read of it.
 
-mod course;
 mod granted;
 mod look_back;
+mod read_order;
 mod recent;
 mod rewrite;
 
@@ -20,13 +20,13 @@ use vt_sql::ddl::NameCase;
 use vt_vschema::{Keyspace, TableKind};
 use vt_wire::binlog::stream::{Event, StreamReader};
 
-use self::course::Course;
 use self::granted::GrantedTables;
+use self::read_order::ReadOrder;
 use self::rewrite::Rewriter;
 pub use self::rewrite::file_name;
 use super::feed::{Feed, old_copy_in};
 use super::fold::{Gtid, gtid_of};
-use super::log::{Log, Next, Reader};
+use super::log::{Log, LogRequest, Next};
 use super::serve::{RETRY_PAUSE, Streamer};
 use super::{Stop, unreadable};
 use crate::error::RouterError;
@@ -48,11 +48,11 @@ struct Part<'a> {
 }
 
 struct Merge<'a> {
-    reader: Reader<'a>,
+    reader: LogRequest<'a>,
     parts: BTreeMap<ReplicaSetName, Part<'a>>,
-    course: Course,
+    read_order: ReadOrder,
     rewriter: Rewriter,
-    /// The routing that `course` and `rewriter` know.
+    /// The routing that `read_order` and `rewriter` know.
     snapshot: Option<Arc<RoutingSnapshot>>,
     is_switching: bool,
 }
@@ -97,12 +97,12 @@ impl Merge<'_> {
             if before.is_none_or(|it| it.vschema != keyspace.vschema) {
                 self.rewriter.reference_tables = reference_tables(keyspace);
             }
-            self.course.follow(keyspace);
+            self.read_order.follow(keyspace);
             self.is_switching = keyspace.is_handing_over();
             self.snapshot = Some(snapshot);
         }
-        if self.course.advance(&mut feed.have) || is_new {
-            let sets = self.course.sets();
+        if self.read_order.advance(&mut feed.have) || is_new {
+            let sets = self.read_order.sets();
             self.parts.retain(|set, _| sets.contains(set));
             let is_spread = sets.len() > 1;
             let recent = self.rewriter.recent.take();
@@ -124,7 +124,7 @@ impl Merge<'_> {
 impl Streamer<'_> {
     pub(super) async fn follow_keyspace(
         &mut self,
-        reader: Reader<'_>,
+        reader: LogRequest<'_>,
         (name, name_case): (&str, NameCase),
         feed: &mut Feed,
     ) -> Result<(), Stop> {
@@ -132,7 +132,7 @@ impl Streamer<'_> {
         let mut merge = Merge {
             reader,
             parts: BTreeMap::new(),
-            course: Course::default(),
+            read_order: ReadOrder::default(),
             rewriter: Rewriter::new(name),
             snapshot: None,
             is_switching: false,
@@ -149,7 +149,7 @@ impl Streamer<'_> {
             let Merge {
                 is_switching,
                 parts,
-                course,
+                read_order,
                 rewriter,
                 ..
             } = &mut merge;
@@ -169,7 +169,9 @@ impl Streamer<'_> {
             }
             let is_open = |it: &Part<'_>| it.head.is_none() && !it.has_ended;
             let turn = |it: &Part<'_>| match &it.head {
-                Some(head) if course.allows(&it.log.set, &head.gtid) => Some(Some(head.time_us)),
+                Some(head) if read_order.allows(&it.log.set, &head.gtid) => {
+                    Some(Some(head.time_us))
+                }
                 // Nothing is chosen before every replica set has shown its next transaction.
                 _ => is_open(it).then_some(None),
             };
@@ -178,7 +180,7 @@ impl Streamer<'_> {
                 return Ok(());
             };
             let outcome = match part.head.take() {
-                None => self.read_between(part, course, rewriter, feed).await,
+                None => self.read_between(part, read_order, rewriter, feed).await,
                 Some(head) => self.pass_transaction(part, head, rewriter, feed).await,
             };
             if let Err(Stop::Lost(why)) = outcome {
@@ -199,7 +201,7 @@ impl Streamer<'_> {
     async fn read_between(
         &mut self,
         part: &mut Part<'_>,
-        course: &Course,
+        read_order: &ReadOrder,
         rewriter: &mut Rewriter,
         feed: &mut Feed,
     ) -> Result<(), Stop> {
@@ -217,7 +219,7 @@ impl Streamer<'_> {
                     if part.must_look_back {
                         let (past, have) = (
                             part.log.past_at_primary()?,
-                            feed.have.subtract(&course.passed),
+                            feed.have.subtract(&read_order.passed),
                         );
                         self.pull(
                             &mut feed.ready,

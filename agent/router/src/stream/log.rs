@@ -32,7 +32,7 @@ const LOG_UNREADABLE: u16 = 1236;
 
 /// What a client has asked for, whichever replica set is read.
 #[derive(Clone, Copy)]
-pub struct Reader<'a> {
+pub struct LogRequest<'a> {
     pub worker: &'a Worker,
     pub shared: &'a Shared,
     pub role: Role,
@@ -56,7 +56,7 @@ enum Source {
 }
 
 pub struct Log<'a> {
-    reader: Reader<'a>,
+    reader: LogRequest<'a>,
     pub set: ReplicaSetName,
     servers: Option<Servers>,
     source: Option<Source>,
@@ -69,7 +69,7 @@ pub struct Log<'a> {
 }
 
 impl<'a> Log<'a> {
-    pub fn new(reader: Reader<'a>, set: ReplicaSetName) -> Self {
+    pub fn new(reader: LogRequest<'a>, set: ReplicaSetName) -> Self {
         Self {
             reader,
             set,
@@ -124,7 +124,7 @@ impl<'a> Log<'a> {
     }
 
     fn present_servers(&self) -> Option<Servers> {
-        let Reader {
+        let LogRequest {
             worker,
             role,
             session,
@@ -157,7 +157,7 @@ impl<'a> Log<'a> {
     }
 
     async fn open(&mut self, have: &GtidSet) -> Result<Source, Stop> {
-        let Reader {
+        let LogRequest {
             worker,
             shared,
             heartbeat,

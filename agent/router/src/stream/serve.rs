@@ -12,7 +12,7 @@ use vt_sql::ddl::NameCase;
 
 use super::feed::Feed;
 use super::fold::Gtid;
-use super::log::{Log, Next, Reader};
+use super::log::{Log, LogRequest, Next};
 use super::moved::{check_moves, check_old_copy, other_moves};
 use super::{STREAM, Stop, lacks_right};
 use crate::Shared;
@@ -85,7 +85,7 @@ impl Streamer<'_> {
 
     /// Returns well only at the end of the log, for a client that wants no more.
     pub async fn follow_sources(&mut self, stream: &mut Stream) -> Result<(), Stop> {
-        let reader = Reader {
+        let reader = LogRequest {
             worker: self.worker,
             shared: self.shared,
             role: self.state.role(),

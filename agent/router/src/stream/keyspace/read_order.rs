@@ -12,7 +12,7 @@ use vt_proto::routing::KeyspaceRoute;
 use crate::stream::fold::Gtid;
 
 #[derive(Debug, Default)]
-pub struct Course {
+pub struct ReadOrder {
     /// Where the shards are now.
     present: BTreeSet<ReplicaSetName>,
     /// The handovers that the client has not reached, oldest first.
@@ -22,7 +22,7 @@ pub struct Course {
     pub passed: GtidSet,
 }
 
-impl Course {
+impl ReadOrder {
     pub fn follow(&mut self, keyspace: &KeyspaceRoute) {
         self.present = keyspace
             .shards
@@ -96,26 +96,26 @@ mod tests {
     #[test]
     fn the_new_replica_set_is_read_only_after_the_switch() {
         let (a, b): (ReplicaSetName, ReplicaSetName) = ("a".parse().unwrap(), "b".parse().unwrap());
-        let mut course = Course {
+        let mut read_order = ReadOrder {
             present: [a.clone(), b.clone()].into(),
             pending: [handover()].into(),
             known: 1,
-            ..Course::default()
+            ..ReadOrder::default()
         };
         let source = gtids("B:1").sources().next().unwrap().clone();
         let mut have = gtids("A:1-9");
-        assert!(!course.advance(&mut have));
-        assert_eq!(course.sets(), [a.clone()].into());
+        assert!(!read_order.advance(&mut have));
+        assert_eq!(read_order.sets(), [a.clone()].into());
         assert_eq!(
-            [5, 6].map(|it| course.allows(&b, &(source.clone(), it))),
+            [5, 6].map(|it| read_order.allows(&b, &(source.clone(), it))),
             [true, false]
         );
 
         have = gtids("A:1-10");
-        assert!(course.advance(&mut have));
+        assert!(read_order.advance(&mut have));
         assert_eq!(have, gtids("A:1-10,B:1-5"));
-        assert_eq!(course.sets(), [a, b.clone()].into());
-        assert!(course.allows(&b, &(source, 6)));
+        assert_eq!(read_order.sets(), [a, b.clone()].into());
+        assert!(read_order.allows(&b, &(source, 6)));
     }
 
     #[test]
@@ -125,11 +125,15 @@ mod tests {
             ..handover()
         };
         for (position, is_past) in [("B:1-7", true), ("B:1-4", false), ("A:1-9,B:1-7", false)] {
-            let mut course = Course {
+            let mut read_order = ReadOrder {
                 pending: [whole.clone()].into(),
-                ..Course::default()
+                ..ReadOrder::default()
             };
-            assert_eq!(course.advance(&mut gtids(position)), is_past, "{position}");
+            assert_eq!(
+                read_order.advance(&mut gtids(position)),
+                is_past,
+                "{position}"
+            );
         }
     }
 }
