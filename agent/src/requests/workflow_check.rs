@@ -26,13 +26,9 @@ impl WorkflowChecker {
 
     pub async fn check(&self, request: &WorkflowCheck) -> Result<WorkflowCheckResult, String> {
         let order = request.order.clone().unwrap_or_default();
-        let checking = self.queue.run(async {
-            if vt_workflow::moves::is_move(&order) {
-                Box::pin(vt_workflow::moves::check(&self.server, &order)).await
-            } else {
-                Box::pin(vt_workflow::check(&self.server, &order)).await
-            }
-        });
+        let checking = self
+            .queue
+            .run(Box::pin(vt_workflow::check(&self.server, &order)));
         let checked = tokio::time::timeout(CHECK_TIME_MAX, checking).await;
         checked.map_err(|_| "checking the tables took too long: try again")?
     }

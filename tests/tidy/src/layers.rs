@@ -33,10 +33,10 @@ pub const LAYERS: &[Layers] = &[
             &["http"],
             &["console"],
             &["api", "relay"],
-            &["board"],
+            &["monitor"],
             &["restore", "stores"],
             &["node"],
-            &["news", "raft", "storage", "first"],
+            &["routing_feed", "raft", "storage", "first_start"],
             &["logging"],
             &["config", "metrics", "dial", "panics"],
         ],
@@ -71,6 +71,7 @@ pub const LAYERS: &[Layers] = &[
     Layers {
         source: "coordinator/core/src/log",
         groups: &[
+            &["checks"],
             &[
                 "apply",
                 "codec",
@@ -87,10 +88,30 @@ pub const LAYERS: &[Layers] = &[
         ],
     },
     Layers {
+        source: "coordinator/core/src/workflow",
+        groups: &[
+            &["records", "routes", "history", "view"],
+            &["kinds"],
+            &["renames", "handover", "layouts"],
+            &["situation"],
+        ],
+    },
+    Layers {
+        source: "agent/workflow/src",
+        groups: &[
+            &["kinds"],
+            &["apply", "replicas"],
+            &["frame"],
+            &["plan"],
+            &["error"],
+        ],
+    },
+    Layers {
         source: "agent/src",
         groups: &[
             &["app"],
             &["http"],
+            &["requests"],
             &["task", "recovery", "row_check"],
             &["supervisor"],
             &["tasks"],
@@ -107,8 +128,9 @@ pub const LAYERS: &[Layers] = &[
         groups: &[
             &["listener"],
             &["session"],
-            &["execute", "stream"],
-            &["transaction", "account", "definitions"],
+            &["local"],
+            &["execute", "stream", "rewrite"],
+            &["transaction", "account", "definitions", "admission"],
             &["backend"],
             &["analysis", "catalog"],
             &["rights"],
@@ -129,8 +151,8 @@ pub const LAYERS: &[Layers] = &[
         source: "agent/planner/src/sharding",
         groups: &[
             &["prepare", "template", "rules"],
-            &["dispatch"],
-            &["views", "variables"],
+            &["pass_loop"],
+            &["passes"],
             &["dml"],
             &["select"],
             &["route"],

@@ -1,0 +1,96 @@
+//! Reads a server's binary log. The session never registers as a semi-sync replica, so it acknowledges nothing.
+//!
+//! Every reader of a server's log gets its events here. `vt_wire::binlog` says what they mean.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use vt_proto::gtid::GtidSet;
+use vt_wire::{
+    binlog::request::{DumpRequest, Intervals},
+    command::CommandByte,
+    response::{ERR_BYTE, OK_BYTE},
+};
+
+use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX, within};
+
+/// A connection that has become a stream of events.
+pub struct BinlogStream(Connection);
+
+impl BinlogStream {
+    /// Asks for everything but `have`. The first event is a rotation with a checksum. The caller limits the time.
+    ///
+    /// Server id and uuid are drawn, because a server ends an older dump with the same ones.
+    pub async fn request(
+        mut server: Connection,
+        have: &GtidSet,
+        heartbeat: Duration,
+        ends: bool,
+    ) -> Result<Self, ConnectionError> {
+        let period = heartbeat.as_nanos();
+        let session = format!(
+            "SET @master_binlog_checksum = 'CRC32', @source_binlog_checksum = 'CRC32', \
+             @master_heartbeat_period = {period}, @source_heartbeat_period = {period}, @slave_uuid = UUID(), @replica_uuid = UUID()"
+        );
+        server.query(&session, QUERY_TIME_MAX).await?;
+        let request = DumpRequest {
+            server_id: rand::random::<u32>() | 1,
+            have: intervals(have),
+            ends,
+        };
+        let request = request.encode();
+        server
+            .command(CommandByte::BINLOG_DUMP_GTID, &request)
+            .await?;
+        Ok(Self(server))
+    }
+
+    /// The next event or heartbeat, whole and without a copy. None: the server has ended the stream without an error.
+    ///
+    /// Nothing is lost if the wait times out or is dropped, so it can be repeated.
+    pub async fn next_event(
+        &mut self,
+        silence_max: Duration,
+    ) -> Result<Option<Bytes>, ConnectionError> {
+        let payload = within(silence_max, self.0.payload()).await?;
+        match payload.first() {
+            Some(&OK_BYTE) => Ok(Some(payload.slice(1..))),
+            Some(&ERR_BYTE) => Err(ConnectionError::refused(&payload)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Whether everything that was read from the socket has been taken.
+    pub fn is_drained(&self) -> bool {
+        self.0.is_drained()
+    }
+}
+
+/// A set in the terms of the protocol, by way of its text.
+fn intervals(set: &GtidSet) -> Vec<Intervals> {
+    let mut sources: Vec<Intervals> = Vec::new();
+    for group in set.to_string().split(',') {
+        let mut parts = group.trim().split(':');
+        let uuid = parts.next().unwrap_or_default().replace('-', "");
+        let sid = u128::from_str_radix(&uuid, 16)
+            .unwrap_or_default()
+            .to_be_bytes();
+        sources.push(Intervals {
+            sid,
+            ..Intervals::default()
+        });
+        for part in parts {
+            let (from, to) = part.split_once('-').unwrap_or((part, part));
+            match (from.parse(), to.parse(), sources.last_mut()) {
+                (Ok(from), Ok(to), Some(source)) => source.intervals.push((from, to)),
+                _ => sources.push(Intervals {
+                    sid,
+                    tag: part.into(),
+                    intervals: Vec::new(),
+                }),
+            }
+        }
+    }
+    sources.retain(|source| !source.intervals.is_empty());
+    sources
+}
