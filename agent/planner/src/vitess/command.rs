@@ -84,7 +84,7 @@ impl Command {
     /// Reads a statement, if it is one of these. Of all others it looks at the first word, or at the first two.
     pub fn find(sql: &[u8], options: &LexOptions) -> Result<Option<Self>, AlterVschemaError> {
         let mut cursor = Cursor::new(sql, 0, options).of_one_statement();
-        let words = Words { sql, options };
+        let words = CommandReader { sql, options };
         let first = cursor.next();
         if words.is(cursor.peek(), "vitess_migration")
             && (words.is(first, "alter") || words.is(first, "revert"))
@@ -100,12 +100,12 @@ impl Command {
     }
 }
 
-struct Words<'a> {
+struct CommandReader<'a> {
     sql: &'a [u8],
     options: &'a LexOptions,
 }
 
-impl Words<'_> {
+impl CommandReader<'_> {
     fn is(&self, item: Option<Item>, word: &str) -> bool {
         item.is_some_and(|it| {
             it.kind == TokenKind::Word && it.span.of(self.sql).eq_ignore_ascii_case(word.as_bytes())

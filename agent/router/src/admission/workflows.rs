@@ -1,8 +1,8 @@
 //! Refuses statements that would stop a workflow, or read the copy of a moving table that is not in use.
 
 use vt_proto::moves::PARKED_PREFIX;
-use vt_sql::ddl::{NameCase, Words, changed_tables, decode};
-use vt_sql::{Kind, LexOptions, Lexer, Traits, cursor::Cursor};
+use vt_sql::ddl::{DdlStatement, NameCase, ObjectName, Operation, decode};
+use vt_sql::{Kind, LexOptions, Lexer, Traits};
 
 use super::Admission;
 use crate::backend::layout::NO_SUCH_TABLE;
@@ -53,15 +53,17 @@ impl Admission<'_> {
             it.kind == Kind::Ddl && !it.traits.contains(Traits::TEMPORARY_TABLE)
         };
         for statement in vt_sql::statements(sql, options).filter(is_definition) {
-            let items = Cursor::new(sql, 0, options).filter(|it| statement.span.contains(it.span));
-            let items = Vec::from_iter(items);
-            let words = Words { sql, items: &items };
-            let refers = !words.is(0, "DROP")
-                && (0..items.len())
-                    .any(|at| words.is_any(at, "VIEW TRIGGER PROCEDURE FUNCTION EVENT"));
+            let ddl = DdlStatement::parse_within(sql, statement.span, options);
+            let words = ddl.words();
+            let refers = ddl.operation != Operation::Drop
+                && words
+                    .find("VIEW TRIGGER PROCEDURE FUNCTION EVENT")
+                    .is_some();
             let names = |table: &str| {
                 !table.is_empty()
-                    && (0..items.len()).any(|at| words.lowercase(at) == table.to_lowercase())
+                    && words
+                        .positions()
+                        .any(|at| words.lowercase(at) == table.to_lowercase())
             };
             if let Some(workflow) = moves.clone().find(|it| refers && names(&it.table)) {
                 return Err(WorkflowError::InWorkflow(workflow.name.clone()).into());
@@ -89,7 +91,9 @@ impl Admission<'_> {
             {
                 continue;
             }
-            let changed = changed_tables(statement.span.of(sql), &options);
+            let changed =
+                DdlStatement::parse_within(sql, statement.span, &options).changed_tables();
+            let changed = Vec::from_iter(changed.iter().map(ObjectName::texts));
             for keyspace in &busy {
                 let mut tables = changed
                     .iter()

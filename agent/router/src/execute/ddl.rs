@@ -159,7 +159,7 @@ impl DdlPlanner<'_> {
             return Err(RouterError::construct(what));
         }
         if !is_temporary {
-            self.check_sources(&definition, sql)?;
+            self.check_sources(&definition)?;
         }
         let is_checked = catalog.chosen.is_none() && !definition.has_rows;
         let statements = shards.iter().map(|shard| {

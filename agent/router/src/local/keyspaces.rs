@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use vt_proto::ids::ReplicaSetName;
 use vt_proto::wire::{ChangeKeyspace, session_question::What};
-use vt_sql::{Kind, Lexer, Span, Traits, Unsupported, classify, splice::quoted};
+use vt_sql::{Kind, Span, Traits, Unsupported, classify, ddl::DdlStatement, splice::quoted};
 use vt_wire::ServerStatus;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};
 
@@ -91,9 +91,9 @@ struct KeyspaceEditor<'a> {
 impl KeyspaceEditor<'_> {
     /// The words behind the name, without comments.
     fn behind(&self, sql: &[u8], name: Span) -> Vec<u8> {
-        let tokens = Lexer::new(sql, &self.state.common.lex)
-            .filter(|it| !it.kind.is_trivia() && it.span.start >= name.end);
-        let words = tokens.map(|it| it.span.of(sql)).filter(|it| *it != b";");
+        let ddl = DdlStatement::parse(sql, &self.state.common.lex);
+        let rest = ddl.words().within(Span::new(name.end, sql.len()));
+        let words = rest.items.iter().map(|it| it.span.of(sql));
         Vec::from_iter(words).join(&b' ')
     }
 

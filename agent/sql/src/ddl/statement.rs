@@ -295,17 +295,6 @@ fn read_definer(head: Words<'_>) -> Option<(Span, Name)> {
     Some((words.part(0..end).span(), user))
 }
 
-impl Words<'_> {
-    /// `Keyword::Table` or `Keyword::Index` if the statement is about such an object.
-    pub fn thing(&self) -> Keyword {
-        match find_object(*self).0 {
-            ObjectKind::Table => Keyword::Table,
-            ObjectKind::Index => Keyword::Index,
-            _ => Keyword::None,
-        }
-    }
-}
-
 /// The first table that a definition names, without its schema.
 pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
     use ObjectKind::{Index, Table, View};
@@ -316,12 +305,6 @@ pub fn defined_table(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
 
 /// [`DdlStatement::changed_tables`], each with its schema if one is named.
 pub fn changed_tables(sql: &[u8], options: &LexOptions) -> Vec<(Option<String>, String)> {
-    let mut items = Vec::from_iter(Cursor::new(sql, 0, options));
-    // A text that was cut out of a query may begin inside a version comment, whose end is then read as two symbols.
-    let is_end = |it: &[Item]| [it[0].symbol, it[1].symbol] == *b"*/";
-    if let Some(at) = items.windows(2).position(is_end) {
-        items.drain(at..at + 2);
-    }
-    let tables = DdlStatement::of_tokens(sql, items).changed_tables();
+    let tables = DdlStatement::parse(sql, options).changed_tables();
     tables.iter().map(ObjectName::texts).collect()
 }

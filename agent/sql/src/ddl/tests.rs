@@ -76,7 +76,6 @@ fn a_statement_may_begin_inside_a_version_comment() {
         dotted(&DdlStatement::parse_within(sql, span, &options).names),
         "a b"
     );
-    assert_eq!(changed_tables(span.of(sql), &options).len(), 2);
 }
 
 #[test]

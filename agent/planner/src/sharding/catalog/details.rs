@@ -3,8 +3,8 @@
 //! rows.
 
 use vt_sql::{
-    LexOptions, Span, TokenKind, Traits, classify,
-    cursor::{Cursor, Item},
+    LexOptions, Span, Traits, classify,
+    ddl::DdlStatement,
     splice::{Splices, quoted},
     syntax::{
         Modes, NodeKind,
@@ -48,11 +48,10 @@ impl Details {
 impl View {
     /// Reads the CREATE VIEW statement that the shard with this schema shows.
     pub fn read(sql: &[u8], schema: &str, keyspace: &str) -> Option<Self> {
-        let items: Vec<Item> = Cursor::new(sql, 0, &LexOptions::default()).collect();
-        let is_word =
-            |item: &Item, word: &[u8]| item.kind == TokenKind::Word && item.span.of(sql) == word;
-        let keyword = items.iter().position(|it| is_word(it, b"AS"))?;
-        let has_check_option = is_word(items.last()?, b"OPTION");
+        let ddl = DdlStatement::parse(sql, &LexOptions::default());
+        let (words, items) = (ddl.words(), ddl.words().items);
+        let keyword = words.find("AS")?;
+        let has_check_option = words.is(items.len() - 1, "OPTION");
         // WITH CASCADED CHECK OPTION
         let end = items.len() - if has_check_option { 4 } else { 0 };
         let query = items.get(keyword + 1..end)?;
@@ -75,7 +74,9 @@ impl View {
             query,
             renames_columns: items[..keyword].last()?.symbol == b')',
             has_check_option,
-            is_read_only: items[..keyword].iter().any(|it| is_word(it, b"TEMPTABLE")),
+            is_read_only: words
+                .find("TEMPTABLE")
+                .is_some_and(|at| at < keyword && words.symbol(at - 1) == b'='),
         })
     }
 }

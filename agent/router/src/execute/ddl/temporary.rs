@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use vt_planner::catalogue::{Definition, Verb};
 use vt_planner::sharding::Column;
-use vt_sql::{Lexer, splice::qualified};
+use vt_sql::splice::qualified;
 
 use super::tables::TableDdl;
 use super::{DdlPlanner, DdlRun};
@@ -56,24 +56,21 @@ impl DdlPlanner<'_> {
     }
 
     /// Only the first shard could copy the definition of a temporary table.
-    pub(super) fn check_sources(
-        &self,
-        definition: &Definition<'_>,
-        sql: &[u8],
-    ) -> Result<(), RouterError> {
+    pub(super) fn check_sources(&self, definition: &Definition<'_>) -> Result<(), RouterError> {
         let known = &self.state.pins.temporary_tables;
         if known.is_empty() || definition.changes.verb != Verb::CreateTable {
             return Ok(());
         }
-        let names = Lexer::new(sql, &self.state.common.lex)
-            .filter(|it| it.kind.is_name())
-            .map(|it| it.span.name_of(sql));
-        let mut rest = names.skip_while(|it| {
-            !["like", "select"]
-                .iter()
-                .any(|word| it.eq_ignore_ascii_case(word.as_bytes()))
-        });
-        match rest.any(|name| known.iter().any(|it| it.name == *name)) {
+        let ddl = &definition.ddl;
+        let query = ddl
+            .words()
+            .within(ddl.query.as_ref().map(|it| it.span).unwrap_or_default());
+        let in_query = query
+            .positions()
+            .filter(|at| query.items[*at].kind.is_name());
+        let like = ddl.like.iter().map(|it| it.name.bytes.clone());
+        let mut names = in_query.map(|at| query.name(at)).chain(like);
+        match names.any(|name| known.iter().any(|it| it.name == name)) {
             true => Err(RouterError::construct(
                 "creating a table from a temporary one; list its columns, and fill it with INSERT ... SELECT",
             )),

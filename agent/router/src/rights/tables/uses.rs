@@ -4,11 +4,11 @@ use vt_planner::catalogue::Changes;
 use vt_planner::vitess::Target;
 use vt_proto::user::Rights;
 use vt_sql::cursor::Cursor;
-use vt_sql::ddl::{Words, changed_tables};
-use vt_sql::keyword::Keyword;
+use vt_sql::ddl::{DdlStatement, ObjectKind, ObjectName, Words};
 use vt_sql::syntax::names::{Names, Source};
 use vt_sql::syntax::{Modes, NodeKind, Problem, parse};
 use vt_sql::{Kind, LexOptions, Span, Statement, Traits};
+use vt_vschema::CompiledKeyspace;
 
 use crate::rights::has;
 use crate::users::Needs;
@@ -73,6 +73,7 @@ pub(super) fn uses(statement: &Statement, sql: &[u8], own: &str, dialect: Dialec
         words.is(at, "SELECT") || at > 0 && words.symbol(at - 1) == b'(' && words.is(at, "TABLE")
     };
     let has_query = (0..items.len()).any(has_query);
+    let ddl = || DdlStatement::parse_within(sql, span, options);
     let queries = match &statement.kind {
         Kind::Select | Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete => vec![from(0)],
         Kind::Do => vec![as_query(&from(1))],
@@ -95,9 +96,9 @@ pub(super) fn uses(statement: &Statement, sql: &[u8], own: &str, dialect: Dialec
             return Uses::AnyTable(READ.with(WRITE).with(DDL));
         }
         Kind::Xa => return Uses::AnyTable(WRITE),
-        Kind::LoadData { .. } if !has_query => return listed(&words, WRITE),
-        Kind::Maintenance => return listed(&words, DDL),
-        Kind::Ddl if !has_query => return of_definition(&words, &from(0), options),
+        Kind::LoadData { .. } if !has_query => return listed(&ddl(), WRITE),
+        Kind::Maintenance => return listed(&ddl(), DDL),
+        Kind::Ddl if !has_query => return of_definition(&ddl(), options),
         _ => return Uses::Keyspace,
     };
     let mut all = Vec::new();
@@ -171,41 +172,34 @@ fn of_query(sql: &[u8], own: &str, (options, modes): Dialect<'_>) -> Result<Vec<
 }
 
 /// The tables after the word TABLE, which are separated by commas.
-fn listed(words: &Words<'_>, needs: Rights) -> Uses {
-    let word = (0..words.items.len()).find(|at| words.is_any(*at, "TABLE TABLES"));
-    let (mut next, mut all) = (word.map(|it| it + 1), Vec::new());
-    while let Some(first) = next {
-        let last = words.table_name(first);
-        all.push(Use {
-            keyspace: (last > first).then(|| keyspace_of(&words.name(first))),
-            table: String::from_utf8_lossy(&words.name(last)).into_owned(),
-            needs,
-            may_change: false,
-        });
-        next = (words.symbol(last + 1) == b',').then_some(last + 2);
+fn listed(ddl: &DdlStatement<'_>, needs: Rights) -> Uses {
+    if ddl.object != ObjectKind::Table || ddl.names.is_empty() {
+        return Uses::Keyspace;
     }
-    if all.is_empty() {
-        Uses::Keyspace
-    } else {
-        Uses::Tables(all)
-    }
+    let used = |it: &ObjectName| Use {
+        keyspace: it.schema.as_ref().map(|it| keyspace_of(&it.bytes)),
+        table: it.name.text(),
+        needs,
+        may_change: false,
+    };
+    Uses::Tables(ddl.names.iter().map(used).collect())
 }
 
 /// DDL of tables and indexes. A new name changes the vschema, which belongs to the whole keyspace.
-fn of_definition(words: &Words<'_>, sql: &[u8], options: &LexOptions) -> Uses {
-    let tables = changed_tables(sql, options);
-    if !matches!(words.thing(), Keyword::Table | Keyword::Index)
-        || words.is(1, "VSCHEMA")
-        || tables.is_empty()
-        || !Changes::read(sql, options).renames.is_empty()
-    {
+fn of_definition(ddl: &DdlStatement<'_>, options: &LexOptions) -> Uses {
+    let tables = ddl.changed_tables();
+    let renames = Changes::of(ddl, &CompiledKeyspace::default(), options).renames;
+    if ddl.object == ObjectKind::Trigger || tables.is_empty() || !renames.is_empty() {
         return Uses::Keyspace;
     }
-    let used = tables.into_iter().map(|(keyspace, table)| Use {
-        keyspace,
-        table,
-        needs: DDL,
-        may_change: false,
-    });
+    let used = tables
+        .iter()
+        .map(ObjectName::texts)
+        .map(|(keyspace, table)| Use {
+            keyspace,
+            table,
+            needs: DDL,
+            may_change: false,
+        });
     Uses::Tables(used.collect())
 }

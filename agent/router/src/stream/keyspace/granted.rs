@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use vt_proto::user::User;
-use vt_sql::cursor::Cursor;
-use vt_sql::ddl::{NameCase, Words, changed_tables};
-use vt_sql::{LexOptions, keyword::Keyword};
+use vt_sql::LexOptions;
+use vt_sql::ddl::{DdlStatement, NameCase, ObjectKind, Operation};
 
 use crate::stream::may_stream;
 
@@ -38,17 +37,15 @@ impl GrantedTables {
         }
         // In any other mode, no string can stand where a table does.
         let options = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
-        let items = Vec::from_iter(Cursor::new(sql, 0, &options));
-        let words = Words { sql, items: &items };
+        let ddl = DdlStatement::parse(sql, &options);
         // The other tables of CREATE and ALTER are the parents of foreign keys.
-        let subjects = if words.is_any(0, "DROP RENAME") {
+        let subjects = if matches!(ddl.operation, Operation::Drop | Operation::Rename) {
             usize::MAX
         } else {
             1
         };
-        let mut tables = changed_tables(sql, &options).into_iter().take(subjects);
-        matches!(words.thing(), Keyword::Table | Keyword::Index)
-            && tables.any(|it| self.has_table(it.1.as_bytes()))
+        let mut tables = ddl.changed_tables().into_iter().take(subjects);
+        ddl.object != ObjectKind::Trigger && tables.any(|it| self.has_table(&it.name.bytes))
     }
 }
 
