@@ -13,6 +13,7 @@ use vt_proto::wire::{
     Workflow, WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView,
     session_question, start_workflow_request, workflow::Kind, workflow_question::What,
 };
+use vt_proto::workflow::WorkflowState;
 use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED};
 use vt_sql::ddl::AlterSettings;
 use vt_wire::error_code::UNKNOWN_ERROR;
@@ -64,10 +65,10 @@ fn is_being_verified(view: &WorkflowView, since_switch: Duration) -> bool {
 /// Vitess's word for the state.
 fn status(view: &WorkflowView) -> &'static str {
     let record = record(view);
-    match view.state.as_str() {
+    match view.state() {
         _ if record.switched => "complete",
-        "stopped" => "failed",
-        "cancelling" | "cancelled" => "cancelled",
+        WorkflowState::Stopped => "failed",
+        WorkflowState::Cancelling | WorkflowState::Cancelled => "cancelled",
         _ if !record.switches.is_empty() && !record.switch_wanted => "cancelled",
         _ => "running",
     }
@@ -75,7 +76,11 @@ fn status(view: &WorkflowView) -> &'static str {
 
 fn cells(view: &WorkflowView, change: AlterTable) -> Vec<Option<Vec<u8>>> {
     let (record, report) = (record(view), view.progress.clone().unwrap_or_default());
-    let is_copied = record.switched || view.state == "ready" || view.state == "switching";
+    let is_copied = record.switched
+        || matches!(
+            view.state(),
+            WorkflowState::Ready | WorkflowState::Switching
+        );
     let percent = if is_copied {
         100
     } else {
@@ -269,13 +274,13 @@ impl<'a> Migrations<'a> {
                 }
                 return Ok(());
             }
-            if view.state == "cancelled" {
+            if view.state() == WorkflowState::Cancelled {
                 return Err(failure.unwrap_or_else(|| refused("it was cancelled")));
             }
             if !record.error.is_empty() {
                 failure.get_or_insert_with(|| stopped(&record.error));
             }
-            if failure.is_some() && view.state != "cancelling" {
+            if failure.is_some() && view.state() != WorkflowState::Cancelling {
                 // It is refused during a switch, and asked for again if that fails.
                 let _ = self.change_workflow(id, Action::Cancel, false).await;
             }
