@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vt_planner::catalogue::Definition;
 use vt_planner::sharding::{
-    Answer, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
+    Answer, Answers, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
 };
 use vt_sql::{Kind, LexOptions, classify, syntax::Modes};
 use vt_vschema::TableKind;
@@ -60,8 +60,11 @@ impl Reach {
     }
 
     fn plan(&mut self, sql: &[u8], sharded: &Sharded<'_>, depth: usize) -> Result<(), Refusal> {
-        let mut answers = Vec::new();
-        while answers.len() < QUESTIONS_MAX && depth < DEPTH_MAX {
+        if depth >= DEPTH_MAX {
+            return Err(Refusal::Unanswered);
+        }
+        let mut answers = Answers::default();
+        for _ in 0..QUESTIONS_MAX {
             let plan = route(
                 sql,
                 &LexOptions::default(),
@@ -71,7 +74,8 @@ impl Reach {
             )?;
             self.advice = self.advice.take().or(plan.scatter.advice);
             if let Route::Ask(question) = plan.route {
-                answers.push(self.answer(question, sharded, depth)?);
+                let answer = self.answer(question.clone(), sharded, depth)?;
+                answers.add(question, answer);
                 continue;
             }
             for fetch in &plan.fetches {

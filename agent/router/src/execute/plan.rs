@@ -22,6 +22,10 @@ const SYNTAX_ERROR: u16 = 1064;
 /// Bytes of a client's word that a refusal quotes.
 const WORD_LENGTH_MAX: usize = 32;
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost most statements an allocation"
+)]
 pub enum Planned {
     /// It reads or changes rows, or names no table.
     Rows(Plan),
