@@ -12,7 +12,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use vt_agent_core::{
-    Action, Memory, Observed, Process, Record, Step, Work, accept, alone, converge, recall, report,
+    Action, Memory, NextStep, Observed, Process, Record, Work, accept, alone, converge, recall,
+    report,
 };
 use vt_proto::{
     desired::{Candidacy, Desired, Goal},
@@ -223,7 +224,7 @@ impl Supervisor {
         observed
     }
 
-    fn next_step(&self, observed: &Observed, now_ms: u64) -> Step {
+    fn next_step(&self, observed: &Observed, now_ms: u64) -> NextStep {
         let (state, memory) = (self.state.state(), &self.memory);
         match (&self.desired, &self.recalled) {
             (None, Some(kept)) => alone(observed, state, memory, kept, now_ms),
@@ -347,7 +348,7 @@ impl Supervisor {
         }
     }
 
-    fn publish(&mut self, observed: &Observed, step: &Step) {
+    fn publish(&mut self, observed: &Observed, step: &NextStep) {
         if self.logged.1 != step.blocked {
             match &step.blocked {
                 Some(why) => tracing::info!(%why, "waiting"),

@@ -8,7 +8,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tonic::{Request, Response, Status, service::Routes};
-use vt_coordinator_core::findings::Sight;
+use vt_coordinator_core::findings::ClusterView;
 use vt_proto::wire::{
     ActivityView, GetActivityRequest, PageRequest, PageResponse,
     on_call_server::{OnCall as _, OnCallServer},
@@ -183,9 +183,9 @@ impl Console {
         );
         let page = self.api.node.read(false, move |core, status| {
             pages::render(&View {
-                sight: Sight { core, status },
+                sight: ClusterView { core, status },
                 // Of this moment, so that the findings and the tables have the same figures.
-                found: &api.findings(Sight { core, status }, !visitor.sees_all()),
+                found: &api.findings(ClusterView { core, status }, !visitor.sees_all()),
                 sizes: &sizes,
                 history: &api.monitor.history(),
                 activity: &activity,

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use vt_coordinator_core::findings::Sight;
+use vt_coordinator_core::findings::ClusterView;
 use vt_tls::listen::{Incoming, Peer};
 
 use crate::{
@@ -73,7 +73,7 @@ async fn metrics_text(State(page): State<Page>) -> impl IntoResponse {
     if observed.is_none_or(|it| it.elapsed() >= OBSERVED_AGO_MAX) {
         let metrics = page.metrics.clone();
         let observe = page.handle.read(false, move |core, status| {
-            metrics.topology.observe(Sight { core, status });
+            metrics.topology.observe(ClusterView { core, status });
         });
         // The other metrics matter most when the loop does not answer.
         drop(timeout(OBSERVE_TIME_MAX, observe).await);

@@ -9,7 +9,7 @@ use std::{
 
 use vt_coordinator_core::{
     consensus::member::NodeStatus,
-    findings::{Finding, Hosts, Sight, TableProblems, findings, table_findings},
+    findings::{ClusterView, Finding, Hosts, TableProblems, findings, table_findings},
     log::command::RecordKey,
 };
 use vt_proto::audit::FindingId;
@@ -121,7 +121,7 @@ impl Monitor {
     }
 
     /// Looks now. A member that does not lead hears no agent, and finds nothing.
-    pub fn look(&self, sight: Sight<'_>) -> Arc<CurrentFindings> {
+    pub fn look(&self, sight: ClusterView<'_>) -> Arc<CurrentFindings> {
         let remaining_ms = |tls: &Live| {
             u64::try_from(tls.current().remaining_s())
                 .unwrap_or(0)
@@ -153,7 +153,7 @@ impl Monitor {
             let monitor = self.clone();
             let Ok(found) = node
                 .read(false, move |core, status| {
-                    monitor.look(Sight { core, status })
+                    monitor.look(ClusterView { core, status })
                 })
                 .await
             else {

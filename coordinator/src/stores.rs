@@ -18,13 +18,13 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use vt_coordinator_core::{
     Core,
-    backup::{self, Finding, Scene, Stocktaking, retention},
+    backup::{self, BackupContext, Finding, Stocktaking, retention},
     log::{codec, state::State},
 };
 use vt_proto::{
     backups::{self, Backup, BackupPolicy},
     ids::ReplicaSetName,
-    task::Reign,
+    task::OpenEpoch,
 };
 use vt_store::{Catalog, Shelf, Store, StoreConfig, StoreError};
 
@@ -57,7 +57,7 @@ pub struct Ledger {
     cluster_id: String,
     store: backups::Store,
     policy: BackupPolicy,
-    reign: Option<Reign>,
+    reign: Option<OpenEpoch>,
     backups: Vec<Backup>,
     log_from_ms: u64,
     /// The archiver has reported that it lacks no write up to this time. 0: unknown.
@@ -65,7 +65,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub fn of(scene: &Scene<'_>) -> Self {
+    pub fn of(scene: &BackupContext<'_>) -> Self {
         Self {
             cluster_id: scene.state.cluster_id.clone(),
             store: scene.state.stores[&scene.policy.store].value.clone(),
@@ -93,7 +93,7 @@ impl Ledger {
                 .begin_lineage(&current, &self.shelf(origin.lineage), &origin.gtid)
                 .await?;
         }
-        if let Some((epoch, kept)) = self.reign.as_ref().and_then(Reign::ended) {
+        if let Some((epoch, kept)) = self.reign.as_ref().and_then(OpenEpoch::ended) {
             store.end_epoch(&current, epoch, &kept).await?;
         }
         let mut shelves = store.shelves().await?;

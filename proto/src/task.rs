@@ -31,7 +31,7 @@ pub struct Tasks {
     pub lineage: u64,
     pub origin: Option<Origin>,
     /// Absent while the replica set has no open primary.
-    pub reign: Option<Reign>,
+    pub reign: Option<OpenEpoch>,
     pub archives: bool,
     /// Set while the replica set has an archive: the agent purges binary logs, and only these transactions.
     pub archived: Option<GtidSet>,
@@ -40,7 +40,7 @@ pub struct Tasks {
 
 /// An epoch whose primary is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reign {
+pub struct OpenEpoch {
     pub epoch: Epoch,
     pub primary: TabletAlias,
     pub mysql: Endpoint,
@@ -113,7 +113,7 @@ pub struct TaskReports {
     pub short_of_space: bool,
 }
 
-impl Reign {
+impl OpenEpoch {
     /// The epoch before this one, and what was kept of it. A set that began again without data must not void the archive of its past.
     pub fn ended(&self) -> Option<(u64, GtidSet)> {
         let before = self.epoch.0.saturating_sub(1);

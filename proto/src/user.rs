@@ -173,7 +173,7 @@ impl FromStr for Rights {
 
 /// Where rights hold.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum GrantScope {
     /// In every keyspace, also in those that come later.
     Everywhere,
     Keyspace(KeyspaceName),
@@ -181,7 +181,7 @@ pub enum Place {
     Table(KeyspaceName, String),
 }
 
-impl Place {
+impl GrantScope {
     /// `None` for [`Self::Everywhere`].
     #[must_use]
     pub fn keyspace(&self) -> Option<&KeyspaceName> {
@@ -217,7 +217,7 @@ pub fn check_table_name(name: &str) -> Result<(), NameError> {
     })
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for GrantScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Everywhere => f.pad("*"),
@@ -227,7 +227,7 @@ impl fmt::Display for Place {
     }
 }
 
-impl FromStr for Place {
+impl FromStr for GrantScope {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
@@ -248,7 +248,7 @@ pub struct User {
     pub name: UserName,
     pub password: PasswordHashes,
     /// Without places where there is no right.
-    pub grants: BTreeMap<Place, Rights>,
+    pub grants: BTreeMap<GrantScope, Rights>,
     /// Connections to one router at a time.
     pub connections_max: Option<u32>,
     /// Statements through one router in a second.
@@ -272,7 +272,7 @@ impl User {
         Self {
             name: name.parse().expect("at most 32 printable characters"),
             password: PasswordHashes::HIDDEN,
-            grants: [(Place::Keyspace(keyspace.clone()), read)].into(),
+            grants: [(GrantScope::Keyspace(keyspace.clone()), read)].into(),
             connections_max: None,
             statements_per_second_max: None,
             certificate: None,
@@ -282,10 +282,10 @@ impl User {
     /// What it may do with every table of a keyspace.
     #[must_use]
     pub fn rights_in(&self, keyspace: &str) -> Rights {
-        let is_here = |place: &Place| match place {
-            Place::Everywhere => true,
-            Place::Keyspace(name) => name.as_str() == keyspace,
-            Place::Table(..) => false,
+        let is_here = |place: &GrantScope| match place {
+            GrantScope::Everywhere => true,
+            GrantScope::Keyspace(name) => name.as_str() == keyspace,
+            GrantScope::Table(..) => false,
         };
         let here = self.grants.iter().filter(|(place, _)| is_here(place));
         here.fold(Rights::NONE, |all, (_, rights)| all.with(*rights))
@@ -302,14 +302,19 @@ impl User {
     pub fn table_grants(&self, keyspace: &str) -> impl Iterator<Item = (&str, Rights)> {
         let all = self.grants.iter();
         all.filter_map(move |(place, rights)| match place {
-            Place::Table(name, table) if name.as_str() == keyspace => Some((&**table, *rights)),
+            GrantScope::Table(name, table) if name.as_str() == keyspace => {
+                Some((&**table, *rights))
+            }
             _ => None,
         })
     }
 
     #[must_use]
     pub fn has_table_grants(&self) -> bool {
-        self.grants.keys().next_back().is_some_and(Place::is_table)
+        self.grants
+            .keys()
+            .next_back()
+            .is_some_and(GrantScope::is_table)
     }
 
     /// Whether it was granted `stream` anywhere.
@@ -321,7 +326,7 @@ impl User {
     /// What it may do in all keyspaces.
     #[must_use]
     pub fn rights_everywhere(&self) -> Rights {
-        let everywhere = self.grants.get(&Place::Everywhere);
+        let everywhere = self.grants.get(&GrantScope::Everywhere);
         everywhere.copied().unwrap_or_default()
     }
 
@@ -345,7 +350,7 @@ impl User {
             if let Some(name) = place.keyspace() {
                 sum.update(name.as_str().as_bytes());
             }
-            if let Place::Table(_, table) = place {
+            if let GrantScope::Table(_, table) = place {
                 sum.update(b".");
                 sum.update(table.as_bytes());
             }
@@ -492,7 +497,7 @@ mod tests {
         let before = user.mark();
         assert!(!user.has_table_grants());
         for (place, rights) in [("shop.a.b", "write"), ("archive.t", "ddl")] {
-            let parsed: Place = place.parse().unwrap();
+            let parsed: GrantScope = place.parse().unwrap();
             assert_eq!(parsed.to_string(), place);
             user.grants.insert(parsed, rights.parse().unwrap());
         }
@@ -500,10 +505,10 @@ mod tests {
         assert_eq!(user.rights_in("shop").to_string(), "read");
         assert_eq!(user.rights_within("shop").to_string(), "read,write");
         assert_eq!(user.rights_in("archive"), Rights::NONE);
-        assert_eq!("shop.*".parse::<Place>(), "shop".parse());
-        assert_eq!("*.*".parse(), Ok(Place::Everywhere));
+        assert_eq!("shop.*".parse::<GrantScope>(), "shop".parse());
+        assert_eq!("*.*".parse(), Ok(GrantScope::Everywhere));
         for bad in ["shop.", "*.t", ".t", "shop.t ", "shop.a\nb"] {
-            assert!(bad.parse::<Place>().is_err(), "{bad}");
+            assert!(bad.parse::<GrantScope>().is_err(), "{bad}");
         }
     }
 

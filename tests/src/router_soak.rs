@@ -79,7 +79,7 @@ pub struct Report {
     pub done: BTreeMap<&'static str, u64>,
     /// Errors that clients were given and may be given, by their number.
     pub errors: BTreeMap<u16, u64>,
-    pub usage: Vec<usage::Line>,
+    pub usage: Vec<usage::UsageSample>,
     pub wrong_count: u64,
     pub wrong: Vec<String>,
 }

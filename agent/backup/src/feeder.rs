@@ -17,7 +17,7 @@ use vt_store::{Plan, Progress, Store};
 
 use self::{
     definers::{Definers, Lookahead, Name},
-    door::Door,
+    door::ReplicaLogin,
 };
 use crate::{
     error::{BackupError, Result},
@@ -50,7 +50,7 @@ pub(crate) async fn roll_forward(
     progress.begin("rolling forward", plan.target.subtract(&have).count());
     let mut definers = Definers::default();
     definers.equip(server).await?;
-    let door = Door::open(&server.version).await?;
+    let door = ReplicaLogin::open(&server.version).await?;
     server.run(&door.statement()).await?;
     server.run("START REPLICA").await?;
     let (applied, seen) = watch::channel(have);
@@ -113,7 +113,7 @@ async fn wait_until_applied(
 async fn feed(
     store: &Store,
     plan: &Plan,
-    door: Door,
+    door: ReplicaLogin,
     mut applied: watch::Receiver<GtidSet>,
     announce: mpsc::Sender<Announcement>,
 ) -> Result<Infallible> {

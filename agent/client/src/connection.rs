@@ -13,7 +13,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use vt_proto::topology::Endpoint;
 use vt_wire::{
-    Capabilities, Malformed, Reader,
+    Capabilities, Malformed, PayloadReader,
     command::{self, CommandByte},
     handshake::{Greeting, HandshakeResponse},
     login::{Login as PasswordLogin, LoginError, Next},
@@ -220,13 +220,13 @@ impl Connection {
         let first = self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
         match first.first() {
             Some(&response::OK_BYTE) => {
-                self.affected_rows = Reader::new(&first[1..]).lenenc()?;
+                self.affected_rows = PayloadReader::new(&first[1..]).lenenc()?;
                 return Ok(0);
             }
             Some(&response::ERR_BYTE) => return Err(ConnectionError::refused(&first)),
             _ => {}
         }
-        let columns = Reader::new(&first).lenenc()? as usize;
+        let columns = PayloadReader::new(&first).lenenc()? as usize;
         for _ in 0..columns {
             self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
         }
@@ -259,11 +259,11 @@ pub async fn within<T>(
 
 fn row(payload: &Bytes, columns: usize) -> Result<Row, ConnectionError> {
     const NULL: u8 = 0xFB;
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let mut row = Vec::with_capacity(columns);
     for _ in 0..columns {
         let rest = reader.rest();
-        reader = Reader::new(rest);
+        reader = PayloadReader::new(rest);
         row.push(match rest.first() {
             Some(&NULL) => {
                 reader.u8()?;

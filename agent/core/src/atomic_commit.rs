@@ -97,7 +97,7 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
 
 /// What a router knows of a transaction after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CommitOutcome {
     /// It can never commit, so the router may roll back what it has prepared.
     RolledBack,
     /// The router must leave the prepared branches to the agents.
@@ -107,11 +107,11 @@ pub enum Outcome {
 }
 
 /// `may_have_run`: the router has no proof that the server did not run the statement.
-pub fn after_failure(action: Action, may_have_run: bool) -> Outcome {
+pub fn after_failure(action: Action, may_have_run: bool) -> CommitOutcome {
     match action {
-        Action::Finish => Outcome::Committed,
-        Action::Decide if may_have_run => Outcome::Unknown,
-        _ => Outcome::RolledBack,
+        Action::Finish => CommitOutcome::Committed,
+        Action::Decide if may_have_run => CommitOutcome::Unknown,
+        _ => CommitOutcome::RolledBack,
     }
 }
 

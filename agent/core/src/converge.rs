@@ -36,14 +36,14 @@ mod tests;
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct NextStep {
     /// Nothing: either all is as desired, or `blocked` tells what is awaited.
     pub action: Option<Action>,
     /// Why the desired state is not reached by anything this tablet can do now.
     pub blocked: Option<String>,
 }
 
-impl Step {
+impl NextStep {
     fn act(action: Action) -> Self {
         Self {
             action: Some(action),
@@ -94,15 +94,15 @@ impl View<'_> {
     }
 
     /// Takes an action unless it failed a moment ago.
-    pub(crate) fn attempt(&self, action: Action) -> Step {
+    pub(crate) fn attempt(&self, action: Action) -> NextStep {
         match self.memory.pause(&action, self.now_ms) {
-            Some(why) => Step::blocked(why),
+            Some(why) => NextStep::blocked(why),
             None => match &self.memory.failure {
-                Some(past) if past.action == action => Step {
+                Some(past) if past.action == action => NextStep {
                     blocked: Some(format!("{} failed: {}", action.name(), past.error)),
                     action: Some(action),
                 },
-                _ => Step::act(action),
+                _ => NextStep::act(action),
             },
         }
     }
@@ -115,7 +115,7 @@ pub fn converge(
     memory: &Memory,
     desired: Option<&Desired>,
     now_ms: u64,
-) -> Step {
+) -> NextStep {
     let Some(desired) = desired else {
         return without_orders(&View {
             observed,
@@ -171,7 +171,7 @@ pub fn converge(
         },
         true => return step,
     };
-    Step {
+    NextStep {
         blocked: step.blocked,
         ..view.attempt(due)
     }
@@ -193,7 +193,7 @@ fn promise(observed: &Observed, persisted: &Persisted, desired: &Desired) -> Act
     })
 }
 
-fn pursue(view: &View<'_>, goal: &Goal) -> Step {
+fn pursue(view: &View<'_>, goal: &Goal) -> NextStep {
     match goal {
         Goal::Standby => standby::step(view),
         Goal::Primary {
@@ -240,23 +240,23 @@ fn pursue(view: &View<'_>, goal: &Goal) -> Step {
 
 /// Nobody has said what is desired: leave mysqld as it is. The first data directory may be made meanwhile, that binds nobody; in the
 /// place of lost data one is made for a replica only.
-fn without_orders(view: &View<'_>) -> Step {
+fn without_orders(view: &View<'_>) -> NextStep {
     match view.observed.process {
         Process::Absent if view.observed.incarnation == Incarnation::ZERO => {
             view.attempt(Action::InitialiseDataDirectory)
         }
-        _ => Step::rest(),
+        _ => NextStep::rest(),
     }
 }
 
 /// mysqld must run and answer; it may be started because nothing of it can be un-acknowledged.
 /// `Err` is what to do or to wait for first.
-fn running<'a>(view: &View<'a>) -> Result<&'a Server, Step> {
+fn running<'a>(view: &View<'a>) -> Result<&'a Server, NextStep> {
     match &view.observed.process {
         // What was acknowledged went with the data that these take the place of.
-        Process::Absent if !view.persisted.replaced => Err(Step::record(Record::InDoubt)),
+        Process::Absent if !view.persisted.replaced => Err(NextStep::record(Record::InDoubt)),
         Process::Absent => Err(view.attempt(Action::InitialiseDataDirectory)),
-        Process::Held { why } => Err(Step::blocked(why.clone())),
+        Process::Held { why } => Err(NextStep::blocked(why.clone())),
         Process::Down { .. } if view.observed.fence_marker.is_some() => {
             Err(view.attempt(Action::RemoveFenceMarker))
         }
@@ -275,14 +275,14 @@ fn running<'a>(view: &View<'a>) -> Result<&'a Server, Step> {
 const HUNG_MS: u64 = 60_000;
 
 /// Starts mysqld, with a pause where it is in a crash loop.
-fn start(view: &View<'_>) -> Step {
+fn start(view: &View<'_>) -> NextStep {
     match view.memory.crash_loop(view.now_ms) {
         Some(times) => {
             let how = match &view.observed.process {
                 Process::Down { how: Some(how) } => format!(" ({how})"),
                 _ => String::new(),
             };
-            Step::blocked(format!(
+            NextStep::blocked(format!(
                 "mysqld exited soon after starting, {times} times in a row{how}: check its error log; the agent will restart it after a delay"
             ))
         }
@@ -291,15 +291,15 @@ fn start(view: &View<'_>) -> Step {
 }
 
 /// Without a number: the text is told again whenever it changes.
-fn answering(view: &View<'_>) -> Step {
-    Step::blocked(match view.observed.unresponsive_ms {
+fn answering(view: &View<'_>) -> NextStep {
+    NextStep::blocked(match view.observed.unresponsive_ms {
         Some(_) => "mysqld does not respond",
         None => "mysqld is starting",
     })
 }
 
 /// The applier goes on in every goal but that of an open primary: what is received must be applied before it is needed.
-fn keep_applying(view: &View<'_>, server: &Server) -> Option<Step> {
+fn keep_applying(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let channel = server.channel.as_ref()?;
     if channel.sql != ThreadState::Off {
         return None;
@@ -307,7 +307,7 @@ fn keep_applying(view: &View<'_>, server: &Server) -> Option<Step> {
     match &channel.sql_error {
         // Tried again, slowly: some errors heal, and a stopped applier has no other owner.
         Some((code, text)) if view.goal_age_ms() % APPLIER_RETRY_MS >= APPLIER_RETRY_WINDOW_MS => {
-            Some(Step::blocked(format!(
+            Some(NextStep::blocked(format!(
                 "the replication SQL thread has stopped: {text} (error {code})"
             )))
         }
@@ -316,7 +316,7 @@ fn keep_applying(view: &View<'_>, server: &Server) -> Option<Step> {
 }
 
 /// The relay log was put at risk and is still there.
-fn vouch(view: &View<'_>, server: &Server) -> Option<Step> {
+fn vouch(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let at_risk = view.memory.at_risk.as_ref()?;
     let is_whole = view.persisted.replaced && server.received.contains(at_risk);
     is_whole.then(|| acks(view, server))
@@ -324,7 +324,7 @@ fn vouch(view: &View<'_>, server: &Server) -> Option<Step> {
 
 /// What an acker has received may be lost with its disk, or was, with older data in its place. Written down while mysqld still runs; while that
 /// fails, all else goes on.
-fn doubt_data(view: &View<'_>) -> Option<Step> {
+fn doubt_data(view: &View<'_>) -> Option<NextStep> {
     let probe = view.observed.disk_probe.as_ref();
     let is_failing = probe.is_some_and(|probe| probe.state == DiskState::Failed);
     let is_failing = is_failing || !view.memory.set_back.is_empty();
@@ -335,22 +335,22 @@ fn doubt_data(view: &View<'_>) -> Option<Step> {
 }
 
 /// It answers for what it acknowledged, and acknowledges.
-fn acks(view: &View<'_>, server: &Server) -> Step {
-    Step::record(Record::Acks {
+fn acks(view: &View<'_>, server: &Server) -> NextStep {
+    NextStep::record(Record::Acks {
         boot_id: view.observed.boot_id.clone(),
         server_uuid: server.server_uuid.clone(),
     })
 }
 
 /// The others' accounts, before they are needed: whoever is refused tries again only after a second. While it fails, all else goes on.
-fn settle_accounts(view: &View<'_>) -> Option<Step> {
+fn settle_accounts(view: &View<'_>) -> Option<NextStep> {
     let action = unsettled_accounts(view)?;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
     (!waits).then(|| view.attempt(action))
 }
 
 /// The accounts of the routers' users, once nobody waits for anything else. While it fails, all else goes on.
-fn settle_users(view: &View<'_>) -> Option<Step> {
+fn settle_users(view: &View<'_>) -> Option<NextStep> {
     let action = Action::SettleUsers;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
     // Each attempt stalls an applier that has a clone's backlog to work off.

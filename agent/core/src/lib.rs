@@ -23,7 +23,7 @@ pub mod tasks;
 pub use accept::{OutOfDate, Refusal, accept, recall};
 pub use action::{Action, Failure, Work};
 pub use claims::{Claims, claims};
-pub use converge::{Step, alone::alone, converge};
+pub use converge::{NextStep, alone::alone, converge};
 pub use memory::Memory;
 pub use observed::{
     Channel, Foreign, Holders, Observed, OldServer, Process, SchemaChangeState, Schemas, Server,

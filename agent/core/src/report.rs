@@ -14,7 +14,7 @@ use vt_proto::{
 use crate::{
     action::Work,
     claims::claims,
-    converge::{Step, follow},
+    converge::{NextStep, follow},
     memory::Memory,
     observed::{Channel, Observed, Process, SchemaChangeState, Server},
     persisted::Persisted,
@@ -27,7 +27,7 @@ pub fn report(
     persisted: &Persisted,
     memory: &Memory,
     desired: Option<&Desired>,
-    step: &Step,
+    step: &NextStep,
 ) -> Report {
     let server = observed.server.as_ref();
     let claims = claims(observed, persisted, memory, desired);

@@ -19,7 +19,7 @@ pub(crate) const ANSWERS: [Answer; 5] = [
 
 /// What a scanner said of some bytes.
 #[derive(Debug, PartialEq)]
-struct Told<'a> {
+struct ScanResult<'a> {
     /// Events, and where their packets end.
     events: Vec<(usize, Event<'a>)>,
     summary: Summary,
@@ -76,7 +76,7 @@ fn follow<'a>(
     ends: &mut dyn Iterator<Item = usize>,
     capabilities: Capabilities,
     behind_file: u8,
-) -> Told<'a> {
+) -> ScanResult<'a> {
     let mut events = Vec::new();
     let mut consumed = 0;
     for end in ends {
@@ -86,7 +86,7 @@ fn follow<'a>(
                 Err(error) => {
                     let summary = *scanner.summary();
                     let end = Err(error);
-                    return Told {
+                    return ScanResult {
                         events,
                         summary,
                         end,
@@ -136,7 +136,7 @@ fn follow<'a>(
         boundary: scanner.boundary(),
         next_sequence: scanner.next_sequence(),
     };
-    Told {
+    ScanResult {
         events,
         summary: *scanner.summary(),
         end: Ok(end),
@@ -161,7 +161,7 @@ fn says_what_its_packet_says(event: &Event<'_>, packet: &[u8], capabilities: Cap
 }
 
 /// Compares where the scanner stands with a walk over the headers alone.
-fn ends_like_packets(wire: &[u8], end: End, told: &Told<'_>) {
+fn ends_like_packets(wire: &[u8], end: End, told: &ScanResult<'_>) {
     let (mut at, mut next_sequence, mut is_continued) = (0, 1, false);
     while at < end.consumed {
         let Some(header) = Header::peek(&wire[at..]) else {

@@ -5,7 +5,7 @@ use vt_wire::attributes::{self, null_bitmap_length};
 use vt_wire::command::{Command, CommandByte, encode};
 use vt_wire::prepared::{PARAMETER_COUNT_AVAILABLE, Parameters, PrepareOk, replace_statement_id};
 use vt_wire::reader::{put_lenenc, put_lenenc_bytes};
-use vt_wire::{Capabilities, Reader};
+use vt_wire::{Capabilities, PayloadReader};
 
 use crate::choices::Choices;
 
@@ -166,7 +166,7 @@ impl Values {
         let found = found.map(|found| found.map(|found| (found.count, found.types)));
         let expected = (self.count > 0).then_some((self.count, Some(&self.types[..])));
         assert_eq!(found, Ok(expected));
-        let mut reader = Reader::new(&self.types);
+        let mut reader = PayloadReader::new(&self.types);
         let types = attributes::take_types(&mut reader, self.count, true);
         assert_eq!(types, Ok(&self.types[..]));
         assert!(reader.is_empty());

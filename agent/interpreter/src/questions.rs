@@ -2,7 +2,7 @@
 
 use vt_planner::sharding::{
     Answer, Answers, Catalog, Column, Entries, Estimate, Keys, Part, Plan, Probe, Query, Question,
-    Refusal, Route, Step, StepKind, route, shape, variable_values, variables_query,
+    Refusal, Route, StepKind, WriteStep, route, shape, variable_values, variables_query,
 };
 
 use crate::details;
@@ -188,7 +188,7 @@ async fn answer<S: Servers>(
         Question::Lookup(query) => Some(lookup_rows(servers, query, writes, bytes_max).await?),
         Question::LockLookup(statements) => {
             servers.begin().await?;
-            let step = |it: &Vec<u8>| Step::new(StepKind::Lookup(it.clone()), false);
+            let step = |it: &Vec<u8>| WriteStep::new(StepKind::Lookup(it.clone()), false);
             run_steps(servers, &Vec::from_iter(statements.iter().map(step)), None).await?;
             Some(Answer::Nothing)
         }

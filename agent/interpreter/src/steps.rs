@@ -1,6 +1,6 @@
 //! Runs the steps of a write in order, and adds up their results. [`run_step`] has one match arm for each kind of step.
 
-use vt_planner::sharding::{NewIds, Part, Refusal, Route, Step, StepKind};
+use vt_planner::sharding::{NewIds, Part, Refusal, Route, StepKind, WriteStep};
 use vt_sql::splice::{qualified, quoted};
 
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
@@ -28,7 +28,7 @@ impl Changes {
 /// Stops at the first error. The caller has begun a transaction, and undoes the earlier steps then.
 pub async fn run_steps<S: Servers>(
     servers: &mut S,
-    steps: &[Step],
+    steps: &[WriteStep],
     new_ids: Option<&NewIds>,
 ) -> Result<Changes, S::Error> {
     let mut total = Changes::default();
@@ -48,7 +48,7 @@ struct Counting<'a> {
 
 async fn run_step<S: Servers>(
     servers: &mut S,
-    step: &Step,
+    step: &WriteStep,
     mut counting: Counting<'_>,
     total: &mut Changes,
 ) -> Result<(), S::Error> {

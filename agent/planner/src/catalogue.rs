@@ -54,7 +54,7 @@ pub use vt_sql::ddl::KeyPart;
 
 /// A sharded keyspace, and the shard that answers for it.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct AnsweringShard<'a> {
     pub keyspace: &'a str,
     /// The schema in which the connection is.
     pub schema: &'a str,
@@ -62,7 +62,7 @@ pub struct Place<'a> {
     pub shards: &'a [&'a str],
 }
 
-impl Place<'_> {
+impl AnsweringShard<'_> {
     fn hidden(&self) -> impl Iterator<Item = &str> {
         let others = self.shards.iter().copied();
         others.filter(|shard| *shard != self.schema)
@@ -86,7 +86,7 @@ pub fn rewrite<'a>(
     sql: &'a [u8],
     options: &LexOptions,
     modes: Modes,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
 ) -> Result<Cow<'a, [u8]>, Refusal> {
     if !may_ask(sql) {
         return Ok(Cow::Borrowed(sql));
@@ -157,7 +157,7 @@ fn own_names(sql: &[u8], from: usize, options: &LexOptions) -> Vec<Span> {
 }
 
 /// The schema for the keyspace, wherever that stands before a dot or behind FROM.
-fn qualifiers(sql: &[u8], place: &Place<'_>, statement: &Statement) -> Vec<Span> {
+fn qualifiers(sql: &[u8], place: &AnsweringShard<'_>, statement: &Statement) -> Vec<Span> {
     let is_keyspace = |span: &&Span| place.is_keyspace(&span.name_of(sql));
     statement
         .schemas

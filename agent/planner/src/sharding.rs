@@ -57,7 +57,7 @@ pub use plan::query::{Query, Reading, ResultColumn};
 pub use plan::shipment::Shipment;
 pub use plan::types::TypeProbe;
 pub use plan::{
-    Answer, Answers, Fetch, NewIds, Part, Plan, Question, Route, Scatter, Step, StepKind,
+    Answer, Answers, Fetch, NewIds, Part, Plan, Question, Route, Scatter, StepKind, WriteStep,
 };
 pub use prepare::shape;
 pub use refusal::Refusal;

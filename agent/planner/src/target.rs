@@ -14,12 +14,12 @@ pub struct Target {
     pub keyspace: String,
     /// As it stands: `primary`, `replica`, `rdonly`, perhaps with a tablet behind a `|`.
     pub role: Option<String>,
-    pub place: Place,
+    pub place: ShardTarget,
 }
 
 /// Which part of the keyspace is meant. Statements for anything but all of it are sent as they are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum ShardTarget {
     Whole,
     /// By the text of its range: `-80`, or `0` where there is one.
     Shard(String),
@@ -32,14 +32,14 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl ShardTarget {
     /// The first id of shards that are named by their range, and the first behind them; an empty one is no bound.
     pub fn bounds(&self) -> Option<(KeyspaceId, KeyspaceId)> {
         match self {
-            Place::Shard(name) if name == "0" => in_brackets("-")?.bounds(),
-            Place::Shard(name) => in_brackets(name)?.bounds(),
-            Place::Range { from, to } => Some((from.clone(), to.clone())),
-            Place::Whole | Place::Id(_) => None,
+            ShardTarget::Shard(name) if name == "0" => in_brackets("-")?.bounds(),
+            ShardTarget::Shard(name) => in_brackets(name)?.bounds(),
+            ShardTarget::Range { from, to } => Some((from.clone(), to.clone())),
+            ShardTarget::Whole | ShardTarget::Id(_) => None,
         }
     }
 }
@@ -80,11 +80,11 @@ impl Target {
             }
             None => match rest.rsplit_once([':', '/']) {
                 Some((_, "")) => return None,
-                Some((keyspace, shard)) => (keyspace, Place::Shard(shard.to_owned())),
-                None => (rest, Place::Whole),
+                Some((keyspace, shard)) => (keyspace, ShardTarget::Shard(shard.to_owned())),
+                None => (rest, ShardTarget::Whole),
             },
         };
-        let is_named = !keyspace.is_empty() || (role.is_some() && place == Place::Whole);
+        let is_named = !keyspace.is_empty() || (role.is_some() && place == ShardTarget::Whole);
         is_named.then(|| Target {
             keyspace: keyspace.to_owned(),
             role,
@@ -94,14 +94,14 @@ impl Target {
 }
 
 /// `80`, `40-80`, `-80`
-fn in_brackets(text: &str) -> Option<Place> {
+fn in_brackets(text: &str) -> Option<ShardTarget> {
     match text.split_once('-') {
         None if text.is_empty() => None,
-        None => Some(Place::Id(id(text)?)),
+        None => Some(ShardTarget::Id(id(text)?)),
         Some((from, to)) => {
             let (from, to) = (id(from)?, id(to)?);
             let is_range = to.is_empty() || from < to;
-            is_range.then_some(Place::Range { from, to })
+            is_range.then_some(ShardTarget::Range { from, to })
         }
     }
 }

@@ -29,4 +29,4 @@ pub use usage::keys;
 
 pub use crate::rows::Rows;
 pub use crate::sharding::{ShardRange, VindexQuery};
-pub use crate::target::{Place, Target, in_shard};
+pub use crate::target::{ShardTarget, Target, in_shard};

@@ -8,7 +8,7 @@
 pub mod tables;
 pub mod xa;
 
-use vt_proto::user::{Place, Rights, User};
+use vt_proto::user::{GrantScope, Rights, User};
 use vt_sql::{Flush, Kind, LexOptions, Lexer, Scope, Show, Span, Statement, Traits, classify};
 
 use super::error::RouterError;
@@ -297,9 +297,9 @@ pub fn grants(user: &User) -> Vec<String> {
     }
     for (place, rights) in &user.grants {
         let (privileges, object) = match place {
-            Place::Everywhere => (privileges(*rights), "*.*".to_owned()),
-            Place::Keyspace(name) => (privileges(*rights), format!("`{name}`.*")),
-            Place::Table(keyspace, table) => (
+            GrantScope::Everywhere => (privileges(*rights), "*.*".to_owned()),
+            GrantScope::Keyspace(name) => (privileges(*rights), format!("`{name}`.*")),
+            GrantScope::Table(keyspace, table) => (
                 tables::privileges(*rights),
                 format!("`{keyspace}`.{}", vt_sql::splice::quoted_name(table)),
             ),

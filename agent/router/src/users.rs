@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use vt_proto::ids::UserName;
 use vt_proto::routing::RoutingSnapshot;
-use vt_proto::user::{PasswordHashes, Place, Rights};
+use vt_proto::user::{GrantScope, PasswordHashes, Rights};
 use vt_wire::auth::DoubleHashes;
 
 use self::rate_limit::Pace;
@@ -343,7 +343,7 @@ pub fn known(users: Vec<User>) -> Vec<Arc<Known>> {
                 native: user.native_hash,
                 sha2: user.sha2_hash,
             },
-            grants: [(Place::Everywhere, Rights::ALL)].into(),
+            grants: [(GrantScope::Everywhere, Rights::ALL)].into(),
             connections_max: None,
             statements_per_second_max: None,
             certificate: None,

@@ -16,7 +16,7 @@ use vt_proto::{
     atomic_commit::{DECISIONS, GATE, SCHEMA},
     ids::ReplicaSetName,
     routing::{KeyspaceRoute, RoutingSnapshot},
-    user::{Place, Rights, User, server_password},
+    user::{GrantScope, Rights, User, server_password},
 };
 
 use vt_planner::sharding::COUNTER_TABLE;
@@ -178,7 +178,7 @@ impl Account {
             }
             for schema in schemas {
                 let granted = privileges(*rights);
-                if let Place::Table(_, table) = place {
+                if let GrantScope::Table(_, table) = place {
                     let words = ON_TABLES.iter().filter(|it| granted.contains(**it));
                     account.add_table(&schema, table, words.copied());
                 } else {

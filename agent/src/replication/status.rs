@@ -114,7 +114,7 @@ impl Stream {
 
 /// What one look leaves to the next.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct PreviousPoll {
     stream: Stream,
     receiver: Receiver,
     pub schemas: KeptSchemas,
@@ -137,7 +137,7 @@ pub async fn observe(
     conn: &mut AdminConn,
     interest: &Interest,
     user: &str,
-    known: &mut Known,
+    known: &mut PreviousPoll,
 ) -> Result<Server, StatusError> {
     let transactions = format!("SELECT COUNT(*) FROM {APP_TRANSACTIONS} AND {IS_CLIENT}");
     let queries = [FLAGS, COUNTERS, CHANNEL, EXECUTED, AGES, &transactions].join("; ");

@@ -8,7 +8,7 @@ use vt_kit::eventually;
 use super::{
     fence,
     schemas::{self, KeptSchemas},
-    status::{Interest, Known, observe},
+    status::{Interest, PreviousPoll, observe},
 };
 use crate::mysqld::{
     APP_USER,
@@ -123,7 +123,13 @@ async fn a_demotion_leaves_reads_alone(tablet: &TestTablet, admin: &mut AdminCon
     })
     .await
     .unwrap();
-    let seen = observe(admin, &Interest::default(), "", &mut Known::default()).await;
+    let seen = observe(
+        admin,
+        &Interest::default(),
+        "",
+        &mut PreviousPoll::default(),
+    )
+    .await;
     assert_eq!(seen.unwrap().app_transactions, 1);
     let mut spare = tablet.admin().await;
     fence::close_for_demotion(admin, &mut spare).await.unwrap();

@@ -99,7 +99,7 @@ pub struct Host {
     /// It has answered in this life, and was asked in vain then.
     silent: Option<Instant>,
     refusal: StartupError,
-    known: status::Known,
+    known: status::PreviousPoll,
     source: Source,
     old_server: Asking,
     pub(super) users: Users,
@@ -198,7 +198,7 @@ impl Host {
             credentials,
             replication_user: own_account(tablet, mysqld),
             owner: tablet.alias.to_string(),
-            known: status::Known::default(),
+            known: status::PreviousPoll::default(),
             source: Source::default(),
             old_server: Asking::default(),
             users: Users::new(users, tablet.replica_set.clone()),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use vt_agent_core::{Action, Memory, Observed, Step, report};
+use vt_agent_core::{Action, Memory, NextStep, Observed, report};
 use vt_proto::{desired::Desired, topology::Tablet};
 
 use crate::{state_file::StateFile, uplink::report::Outgoing};
@@ -19,7 +19,7 @@ pub(super) struct Reporter<'a> {
 
 impl Reporter<'_> {
     pub(super) fn publish(&self, observed: &Observed, action: &Action) {
-        let step = Step {
+        let step = NextStep {
             action: Some(action.clone()),
             blocked: None,
         };

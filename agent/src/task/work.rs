@@ -12,7 +12,7 @@ use vt_backup::{
 use vt_client::{Account, Address};
 use vt_proto::{
     backups::{self, CopyFacts, RestoreFacts},
-    task::{Job, JobKind, JobReport, Reign, TaskProblem, Tasks},
+    task::{Job, JobKind, JobReport, OpenEpoch, TaskProblem, Tasks},
     topology::{Endpoint, replication_user},
 };
 use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
@@ -103,7 +103,7 @@ impl Work {
         }
     }
 
-    fn reign(&self) -> anyhow::Result<&Reign> {
+    fn reign(&self) -> anyhow::Result<&OpenEpoch> {
         self.tasks
             .reign
             .as_ref()

@@ -298,7 +298,7 @@ fn differs(one: &Report, other: &Report, with_positions: bool) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use vt_agent_core::{Memory, Observed, Persisted, Process, Step, report};
+    use vt_agent_core::{Memory, NextStep, Observed, Persisted, Process, report};
     use vt_proto::{
         epoch::Incarnation,
         report::{HEARTBEAT_AGE_MS, ThreadState},
@@ -336,7 +336,7 @@ pub(crate) mod tests {
             not_copied: Default::default(),
             starved: false,
         };
-        let step = Step {
+        let step = NextStep {
             action: None,
             blocked: None,
         };

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// Where something stands in a document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct JsonPath {
     /// Empty in the document of a single keyspace, and of a rule.
     pub keyspace: String,
     pub item: Item,
@@ -24,7 +24,7 @@ pub enum Item {
 }
 
 /// The line of each place, from 1.
-pub(super) type Lines = BTreeMap<Place, usize>;
+pub(super) type Lines = BTreeMap<JsonPath, usize>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -38,7 +38,7 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
-    pub place: Place,
+    pub place: JsonPath,
     /// `None`: the vschema was not read from a text.
     pub line: Option<usize>,
     pub message: String,
@@ -82,7 +82,7 @@ impl Findings {
         let keyspace = self.keyspace.clone();
         self.found.push(Finding {
             severity,
-            place: Place { keyspace, item },
+            place: JsonPath { keyspace, item },
             line: None,
             message,
         });

@@ -37,6 +37,6 @@ pub use document::{
     AutoIncrement, Column, ColumnVindex, ForeignKeyMode, Keyspace, KeyspaceRoutingRule, MirrorRule,
     MultiTenantSpec, RoutingRule, Rules, ShardRoutingRule, Table, VindexDefinition, Vschema,
 };
-pub use finding::{Finding, Item, Place, Severity};
+pub use finding::{Finding, Item, JsonPath, Severity};
 pub use name::{TableName, TableNameError};
 pub use read::Parsed;

@@ -7,7 +7,7 @@ mod whole;
 use std::collections::BTreeSet;
 
 use super::document::{Keyspace, Vschema};
-use super::finding::{Finding, Item, Lines, Place, Severity};
+use super::finding::{Finding, Item, JsonPath, Lines, Severity};
 use super::json::{Document, Node};
 
 /// A document that was read, and where its parts stand.
@@ -47,9 +47,9 @@ impl Vschema {
 
 fn parse<T>(
     text: &str,
-    read: impl FnOnce(&mut Reader, Node<'_>) -> T,
+    read: impl FnOnce(&mut VschemaReader, Node<'_>) -> T,
 ) -> Result<Parsed<T>, Vec<Finding>> {
-    let mut reader = Reader::default();
+    let mut reader = VschemaReader::default();
     let document = Document::new(text);
     let node = document.parse().map_err(|error| {
         let line = error.line();
@@ -71,24 +71,24 @@ fn parse<T>(
 }
 
 #[derive(Default)]
-struct Reader {
-    place: Option<Place>,
+struct VschemaReader {
+    place: Option<JsonPath>,
     keyspace: String,
     findings: Vec<Finding>,
     lines: Lines,
 }
 
-impl Reader {
+impl VschemaReader {
     /// What follows is about this item.
     fn at(&mut self, item: Item, line: usize) {
         let keyspace = self.keyspace.clone();
-        let place = Place { keyspace, item };
+        let place = JsonPath { keyspace, item };
         self.lines.insert(place.clone(), line);
         self.place = Some(place);
     }
 
     fn add(&mut self, severity: Severity, line: usize, message: String) {
-        let place = self.place.clone().unwrap_or(Place {
+        let place = self.place.clone().unwrap_or(JsonPath {
             keyspace: String::new(),
             item: Item::Whole,
         });

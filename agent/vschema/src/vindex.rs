@@ -64,7 +64,7 @@ pub enum Mapping {
 
 impl Vindex {
     pub fn new(type_name: &str, params: &Params) -> Result<Self, VindexError> {
-        let mut reader = params::Reader::new(type_name, params);
+        let mut reader = params::ParamReader::new(type_name, params);
         let mapping = match Function::new(type_name, &mut reader)? {
             Some(function) => Mapping::Function(function),
             None => match Lookup::new(type_name, &mut reader)? {

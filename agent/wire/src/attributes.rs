@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 /// What stands in front of a text without attributes: none of them, in one set.
 pub const NONE: [u8; 2] = [0, 1];
@@ -23,7 +23,7 @@ fn read<'a>(
     arguments: &'a [u8],
     name: &[u8],
 ) -> Result<(Option<Range<usize>>, &'a [u8]), Malformed> {
-    let mut reader = Reader::new(arguments);
+    let mut reader = PayloadReader::new(arguments);
     let count = reader.lenenc()?;
     if reader.lenenc()? != 1 {
         return Err(Malformed(
@@ -47,14 +47,14 @@ fn read<'a>(
 
 /// Passes over so many values, and says where among them the one of this name stands.
 pub(crate) fn take_values(
-    reader: &mut Reader<'_>,
+    reader: &mut PayloadReader<'_>,
     types: &[u8],
     nulls: &[u8],
     count: u16,
     name: &[u8],
 ) -> Result<Option<Range<usize>>, Malformed> {
     let length = reader.rest().len();
-    let mut types = Reader::new(types);
+    let mut types = PayloadReader::new(types);
     let mut found = None;
     for index in 0..usize::from(count) {
         let kind = types.u16()?;
@@ -78,7 +78,7 @@ pub fn null_bitmap_length(count: u16) -> usize {
 
 /// Takes so many types, each with a name behind it or not.
 pub fn take_types<'a>(
-    reader: &mut Reader<'a>,
+    reader: &mut PayloadReader<'a>,
     count: u16,
     are_named: bool,
 ) -> Result<&'a [u8], Malformed> {
@@ -94,7 +94,10 @@ pub fn take_types<'a>(
 
 /// Takes one value of the binary protocol, whose length its type tells. Behind attributes stands a text: it must be the one that the
 /// server runs, so what servers and their documentation do not take alike is refused.
-pub(crate) fn take_value<'a>(reader: &mut Reader<'a>, kind: u16) -> Result<&'a [u8], Malformed> {
+pub(crate) fn take_value<'a>(
+    reader: &mut PayloadReader<'a>,
+    kind: u16,
+) -> Result<&'a [u8], Malformed> {
     /// The only flag; all other bits belong to the type.
     const UNSIGNED: u16 = 1 << 15;
     let length = match kind & !UNSIGNED {

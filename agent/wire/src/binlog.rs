@@ -12,7 +12,7 @@ pub mod xa;
 
 use thiserror::Error;
 
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 pub const MAGIC: [u8; 4] = [0xFE, b'b', b'i', b'n'];
 const MAGIC_ENCRYPTED: [u8; 4] = [0xFD, b'b', b'i', b'n'];
@@ -92,7 +92,7 @@ pub struct EventHeader {
 
 impl EventHeader {
     pub fn parse(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = PayloadReader::new(bytes);
         let header = Self {
             timestamp: reader.u32()?,
             kind: EventType(reader.u8()?),
@@ -255,8 +255,8 @@ impl BinlogWalker {
         let body = self.checked_body(bytes)?;
         self.step_over(header);
         let id = match header.kind {
-            EventType::GTID => parse_gtid(&mut Reader::new(body)),
-            EventType::GTID_TAGGED => parse_tagged_gtid(&mut Reader::new(body)),
+            EventType::GTID => parse_gtid(&mut PayloadReader::new(body)),
+            EventType::GTID_TAGGED => parse_tagged_gtid(&mut PayloadReader::new(body)),
             _ => return Ok(self.want()),
         };
         let id = id.map_err(|source| BinlogError::Malformed { offset, source })?;
@@ -341,7 +341,7 @@ fn checksum(content: &[u8]) -> u32 {
 
 /// Does the format description say that events of this file end in a CRC-32?
 fn format_has_checksums(event: &[u8]) -> Result<bool, Malformed> {
-    let mut reader = Reader::new(
+    let mut reader = PayloadReader::new(
         event
             .get(EVENT_HEADER_LENGTH..)
             .ok_or(Malformed("format description too short"))?,
@@ -361,7 +361,7 @@ fn format_has_checksums(event: &[u8]) -> Result<bool, Malformed> {
     }
 }
 
-fn parse_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed> {
+fn parse_gtid(reader: &mut PayloadReader<'_>) -> Result<TransactionId, Malformed> {
     reader.u8()?;
     Ok(TransactionId {
         sid: reader.array()?,
@@ -372,7 +372,7 @@ fn parse_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed> {
 
 /// The tagged event is written in the server's self-describing format: numbered fields of
 /// variable-length integers. The identifier is in fields 1 (UUID), 2 (number) and 3 (tag).
-fn parse_tagged_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed> {
+fn parse_tagged_gtid(reader: &mut PayloadReader<'_>) -> Result<TransactionId, Malformed> {
     if variable_unsigned(reader)? != 1 {
         return Err(Malformed("tagged GTID in an unknown format"));
     }
@@ -399,7 +399,7 @@ fn parse_tagged_gtid(reader: &mut Reader<'_>) -> Result<TransactionId, Malformed
     })
 }
 
-fn expect_field(reader: &mut Reader<'_>, number: u64) -> Result<(), Malformed> {
+fn expect_field(reader: &mut PayloadReader<'_>, number: u64) -> Result<(), Malformed> {
     if variable_unsigned(reader)? == number {
         Ok(())
     } else {
@@ -408,7 +408,7 @@ fn expect_field(reader: &mut Reader<'_>, number: u64) -> Result<(), Malformed> {
 }
 
 /// As many bytes follow the first as it has trailing ones; the value is what stands above them.
-fn variable_unsigned(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+fn variable_unsigned(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     let first = reader.u8()?;
     let more = first.trailing_ones() as usize;
     let mut bytes = [0; 8];
@@ -422,7 +422,7 @@ fn variable_unsigned(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
 }
 
 /// The sign is the lowest bit.
-fn variable_signed(reader: &mut Reader<'_>) -> Result<i64, Malformed> {
+fn variable_signed(reader: &mut PayloadReader<'_>) -> Result<i64, Malformed> {
     let raw = variable_unsigned(reader)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
 }

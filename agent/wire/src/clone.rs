@@ -2,7 +2,7 @@
 //!
 //! The plugin's framing is little-endian; InnoDB's descriptors inside it are big-endian.
 
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 /// The donor answers with the lower of this and its own.
 const PROTOCOL_VERSION: u32 = 0x0102;
@@ -112,7 +112,7 @@ pub fn acknowledgement(locator: &[u8], descriptor: &[u8]) -> Vec<u8> {
 impl<'a> Answer<'a> {
     /// Whatever is not exactly as this module knows it is an error: a copy must not be guessed.
     pub fn parse(payload: &'a [u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         Ok(match reader.u8()? {
             1 if (PROTOCOL_VERSION_OLDEST..=PROTOCOL_VERSION).contains(&reader.u32()?) => {
                 Self::Locator(reader.rest())
@@ -131,7 +131,7 @@ impl<'a> Answer<'a> {
 }
 
 fn descriptor(bytes: &[u8]) -> Result<Answer<'_>, Malformed> {
-    let reader = &mut Reader::new(bytes);
+    let reader = &mut PayloadReader::new(bytes);
     if word(reader)? != DESCRIPTOR_VERSION || word(reader)? as usize != bytes.len() {
         return Err(Malformed("CLONE descriptor of an unknown version"));
     }
@@ -171,13 +171,13 @@ fn descriptor(bytes: &[u8]) -> Result<Answer<'_>, Malformed> {
         .ok_or(Malformed("CLONE descriptor with unknown fields"))
 }
 
-fn file(reader: &mut Reader<'_>) -> Result<File, Malformed> {
+fn file(reader: &mut PayloadReader<'_>) -> Result<File, Malformed> {
     let (size, _allocated) = (long(reader)?, long(reader)?);
     let (space_flags, _block_size) = (word(reader)?, word(reader)?);
     let flags = u16::from_be_bytes(reader.array()?);
     let (space_id, index, _chunks) = (word(reader)?, word(reader)?, long(reader)?);
     let length = word(reader)? as usize;
-    let name = Reader::new(reader.take(length)?)
+    let name = PayloadReader::new(reader.take(length)?)
         .nul_bytes_or_rest()
         .to_vec();
     Ok(File {
@@ -191,7 +191,7 @@ fn file(reader: &mut Reader<'_>) -> Result<File, Malformed> {
     })
 }
 
-fn stage(reader: &mut Reader<'_>) -> Result<Stage, Malformed> {
+fn stage(reader: &mut PayloadReader<'_>) -> Result<Stage, Malformed> {
     Ok(match word(reader)? {
         1 => Stage::Begun,
         2 => Stage::Files,
@@ -202,11 +202,11 @@ fn stage(reader: &mut Reader<'_>) -> Result<Stage, Malformed> {
     })
 }
 
-fn word(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
+fn word(reader: &mut PayloadReader<'_>) -> Result<u32, Malformed> {
     reader.array().map(u32::from_be_bytes)
 }
 
-fn long(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+fn long(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     reader.array().map(u64::from_be_bytes)
 }
 

@@ -3,7 +3,7 @@
 //! It never looks into SQL text.
 
 use crate::attributes;
-use crate::{Capabilities, Malformed, Reader};
+use crate::{Capabilities, Malformed, PayloadReader};
 
 /// Number of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +111,7 @@ pub enum Command<'a> {
 impl<'a> Command<'a> {
     /// Reads a command of a client with these agreed capabilities.
     pub fn parse(payload: &'a [u8], capabilities: Capabilities) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         let command = CommandByte(reader.u8()?);
         let rest = reader.rest();
         Ok(match command {

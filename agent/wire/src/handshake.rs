@@ -4,7 +4,7 @@
 
 use crate::auth::{NONCE_LENGTH, Nonce};
 use crate::reader::{put_lenenc, put_lenenc_bytes, put_nul_bytes};
-use crate::{Capabilities, Malformed, Reader, ServerStatus};
+use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
 const PROTOCOL_VERSION: u8 = 10;
 /// Length of the fixed part that a client's answer and a request for TLS share.
@@ -48,7 +48,7 @@ impl Greeting {
     }
 
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         if reader.u8()? != PROTOCOL_VERSION {
             return Err(Malformed("greeting of an unknown protocol version"));
         }
@@ -155,7 +155,7 @@ impl HandshakeResponse {
 /// Reads a client's first packet. `offered` are the server's capabilities: flags that the server did
 /// not offer are taken to be off, as the client should have done.
 pub fn parse_client_first(payload: &[u8], offered: Capabilities) -> Result<ClientFirst, Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let capabilities = Capabilities(reader.u32()?);
     if !capabilities.contains(Capabilities::PROTOCOL_41) {
         return Err(Malformed("client older than 4.1"));
@@ -222,8 +222,8 @@ fn put_attributes(out: &mut Vec<u8>, attributes: &[Attribute]) {
     out.extend_from_slice(&block);
 }
 
-fn parse_attributes(reader: &mut Reader<'_>) -> Result<Vec<Attribute>, Malformed> {
-    let mut block = Reader::new(reader.lenenc_bytes()?);
+fn parse_attributes(reader: &mut PayloadReader<'_>) -> Result<Vec<Attribute>, Malformed> {
+    let mut block = PayloadReader::new(reader.lenenc_bytes()?);
     let mut attributes = Vec::new();
     while !block.is_empty() {
         attributes.push((
@@ -245,7 +245,7 @@ pub enum AuthPacket<'a> {
 
 impl<'a> AuthPacket<'a> {
     pub fn parse(payload: &'a [u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         match reader.u8()? {
             0x00 => Ok(Self::Ok),
             0xFF => Ok(Self::Err(payload)),
@@ -292,7 +292,7 @@ pub struct ChangeUser {
 
 impl ChangeUser {
     pub fn parse(arguments: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(arguments);
+        let mut reader = PayloadReader::new(arguments);
         let user = reader.nul_bytes()?.to_vec();
         let length = reader.u8()?;
         let auth_response = reader.take(usize::from(length))?.to_vec();

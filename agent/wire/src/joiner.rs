@@ -3,7 +3,7 @@
 
 use crate::packet::{HEADER_LENGTH, Header};
 use crate::scanner::{Answer, Event, ResponseScanner};
-use crate::{Capabilities, Malformed, Reader, ServerStatus};
+use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
 /// An EOF packet has its first byte and the warnings before its status.
 const EOF_STATUS_OFFSET: usize = 3;
@@ -59,7 +59,7 @@ impl Joiner {
                 Some(_) if !step.done || self.is_last => continue,
                 Some(Event::Eof(_)) => payload + EOF_STATUS_OFFSET,
                 Some(Event::Ok { .. }) => {
-                    let mut reader = Reader::new(&self.waiting[payload + 1..ready]);
+                    let mut reader = PayloadReader::new(&self.waiting[payload + 1..ready]);
                     // The affected rows and the insert id.
                     reader.lenenc()?;
                     reader.lenenc()?;

@@ -27,4 +27,4 @@ pub mod upload;
 pub mod values;
 
 pub use capability::{Capabilities, ServerStatus};
-pub use reader::{Malformed, Reader};
+pub use reader::{Malformed, PayloadReader};

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::attributes::{null_bitmap_length, take_types, take_values};
 use crate::response::METADATA_NONE;
 use crate::values::{self, Value};
-use crate::{Capabilities, Malformed, Reader};
+use crate::{Capabilities, Malformed, PayloadReader};
 
 /// Offset of the statement id in EXECUTE, SEND_LONG_DATA, CLOSE, RESET and FETCH payloads.
 const STATEMENT_ID_OFFSET: usize = 1;
@@ -27,7 +27,7 @@ pub struct PrepareOk {
 
 impl PrepareOk {
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         if reader.u8()? != 0 {
             return Err(Malformed("not a PREPARE_OK packet"));
         }
@@ -101,7 +101,7 @@ impl<'a> Parameters<'a> {
         capabilities: Capabilities,
     ) -> Result<Option<Self>, Malformed> {
         let are_named = capabilities.contains(Capabilities::QUERY_ATTRIBUTES);
-        let mut reader = Reader::new(bytes);
+        let mut reader = PayloadReader::new(bytes);
         let is_counted = prepared > 0 || flags & PARAMETER_COUNT_AVAILABLE != 0;
         let count = if are_named && is_counted {
             u16::try_from(reader.lenenc()?).map_err(|_| Malformed("too many parameters"))?
@@ -135,7 +135,7 @@ impl<'a> Parameters<'a> {
     /// Where the value of the query attribute `name` stands in the bytes that were read. `types` are those with names that this
     /// execution carries, or an earlier one did. Values that were sent as long data must not be among them.
     pub fn find(&self, name: &[u8], types: &[u8]) -> Result<Option<Range<usize>>, Malformed> {
-        let mut values = Reader::new(self.values);
+        let mut values = PayloadReader::new(self.values);
         let value = take_values(&mut values, types, self.nulls, self.count, name)?;
         let types_length = self.types.map_or(0, <[u8]>::len);
         let start = self.written_count.len() + self.nulls.len() + 1 + types_length;

@@ -11,11 +11,11 @@ pub struct Malformed(pub &'static str);
 
 /// Reads a payload from front to back.
 #[derive(Debug, Clone, Copy)]
-pub struct Reader<'a> {
+pub struct PayloadReader<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PayloadReader<'a> {
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
@@ -167,7 +167,7 @@ mod tests {
             let mut out = Vec::new();
             put_lenenc(&mut out, value);
             assert_eq!(out.len(), length, "{value:#x}");
-            let mut reader = Reader::new(&out);
+            let mut reader = PayloadReader::new(&out);
             assert_eq!(reader.lenenc(), Ok(value));
             assert!(reader.is_empty());
         }
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn null_is_not_an_integer() {
-        assert!(Reader::new(&[0xFB]).lenenc().is_err());
-        assert!(Reader::new(&[0xFF]).lenenc().is_err());
+        assert!(PayloadReader::new(&[0xFB]).lenenc().is_err());
+        assert!(PayloadReader::new(&[0xFF]).lenenc().is_err());
     }
 
     #[test]
@@ -191,12 +191,12 @@ mod tests {
         fn strings_round_trip(text in proptest::collection::vec(any::<u8>(), 0..400)) {
             let mut out = Vec::new();
             put_lenenc_bytes(&mut out, &text);
-            prop_assert_eq!(Reader::new(&out).lenenc_bytes().unwrap(), &text[..]);
+            prop_assert_eq!(PayloadReader::new(&out).lenenc_bytes().unwrap(), &text[..]);
         }
 
         #[test]
         fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64), count in 0usize..80) {
-            let mut reader = Reader::new(&bytes);
+            let mut reader = PayloadReader::new(&bytes);
             let _ = reader.lenenc_bytes();
             let _ = reader.nul_bytes();
             let _ = reader.take(count);

@@ -4,7 +4,7 @@
 
 use crate::error_code::ErrorCode;
 use crate::reader::{put_lenenc, put_lenenc_bytes};
-use crate::{Capabilities, Malformed, Reader, ServerStatus};
+use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
 pub const OK_BYTE: u8 = 0x00;
 pub const EOF_BYTE: u8 = 0xFE;
@@ -21,7 +21,7 @@ pub fn read_column_count(
     payload: &[u8],
     capabilities: Capabilities,
 ) -> Result<(u64, bool), Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let count = reader.lenenc()?;
     let is_optional = capabilities.contains(Capabilities::OPTIONAL_RESULTSET_METADATA);
     Ok((count, !is_optional || reader.u8()? != METADATA_NONE))
@@ -42,7 +42,7 @@ pub struct OkPacket<'a> {
 impl<'a> OkPacket<'a> {
     /// Reads the packet behind its first byte; the sender's capabilities decide its shape.
     pub fn parse(payload: &'a [u8], capabilities: Capabilities) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         if !matches!(reader.u8()?, OK_BYTE | EOF_BYTE) {
             return Err(Malformed("not an OK packet"));
         }
@@ -106,7 +106,7 @@ pub struct EofPacket {
 
 impl EofPacket {
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         if reader.u8()? != EOF_BYTE {
             return Err(Malformed("not an EOF packet"));
         }
@@ -153,7 +153,7 @@ pub struct ErrPacket<'a> {
 impl<'a> ErrPacket<'a> {
     /// Before the handshake is over, the server leaves the SQLSTATE out.
     pub fn parse(payload: &'a [u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(payload);
+        let mut reader = PayloadReader::new(payload);
         if reader.u8()? != ERR_BYTE {
             return Err(Malformed("not an ERR packet"));
         }

@@ -5,7 +5,7 @@
 use crate::packet::{HEADER_LENGTH, Header, put_packet};
 use crate::reader::{put_lenenc, put_lenenc_bytes};
 use crate::response::{EofPacket, METADATA_FULL, put_rows_end, read_column_count};
-use crate::{Capabilities, Malformed, Reader, ServerStatus};
+use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
 /// Type number of a VARCHAR column in results.
 pub const TYPE_VAR_STRING: u8 = 0xFD;
@@ -153,7 +153,7 @@ impl TextResult {
             result.columns.resize(count as usize, Column::text(b""));
         }
         for _ in result.columns.len() as u64..count {
-            let mut reader = Reader::new(packets.next_payload()?);
+            let mut reader = PayloadReader::new(packets.next_payload()?);
             for _ in 0..4 {
                 reader.lenenc_bytes()?;
             }
@@ -188,7 +188,7 @@ impl TextResult {
 
 /// The values of a row of the text protocol.
 pub fn parse_row(payload: &[u8], columns: usize) -> Result<Vec<Option<Vec<u8>>>, Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let mut row = Vec::new();
     for _ in 0..columns {
         if reader.rest().first() == Some(&NULL_BYTE) {

@@ -54,7 +54,7 @@ pub enum Event<'a> {
 
 /// What one call of [`ResponseScanner::feed`] found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Step<'a> {
+pub struct ScanStep<'a> {
     /// Bytes that were understood and may be sent on. The rest must be fed again, with more.
     pub consumed: usize,
     /// The packet that ends at `consumed`, if it says something.
@@ -162,7 +162,7 @@ impl ResponseScanner {
     }
 
     /// Goes on to the next packet that says something, the end of the answer, or the end of `bytes`.
-    pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<Step<'a>, Malformed> {
+    pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<ScanStep<'a>, Malformed> {
         let mut position = 0;
         loop {
             if self.remaining > 0 {
@@ -208,7 +208,7 @@ impl ResponseScanner {
             self.next_sequence = header.sequence.wrapping_add(1);
             if let Some(event) = self.understand(first, payload)? {
                 let event_length = HEADER_LENGTH + header.length;
-                return Ok(Step {
+                return Ok(ScanStep {
                     consumed: position,
                     event: Some(event),
                     event_length,
@@ -218,8 +218,8 @@ impl ResponseScanner {
         }
     }
 
-    fn without_event<'a>(&self, consumed: usize) -> Step<'a> {
-        Step {
+    fn without_event<'a>(&self, consumed: usize) -> ScanStep<'a> {
+        ScanStep {
             consumed,
             event: None,
             event_length: 0,

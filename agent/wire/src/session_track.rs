@@ -2,7 +2,7 @@
 //!
 //! This module keeps no state; the router's session does.
 
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 /// One thing that changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,20 +42,20 @@ impl TransactionState {
 /// Iterates the items of [`crate::response::OkPacket::session_state`].
 #[derive(Debug, Clone, Copy)]
 pub struct SessionChanges<'a> {
-    reader: Reader<'a>,
+    reader: PayloadReader<'a>,
 }
 
 impl<'a> SessionChanges<'a> {
     #[must_use]
     pub fn new(session_state: &'a [u8]) -> Self {
         Self {
-            reader: Reader::new(session_state),
+            reader: PayloadReader::new(session_state),
         }
     }
 
     fn read_item(&mut self) -> Result<SessionChange<'a>, Malformed> {
         let kind = self.reader.u8()?;
-        let mut data = Reader::new(self.reader.lenenc_bytes()?);
+        let mut data = PayloadReader::new(self.reader.lenenc_bytes()?);
         Ok(match kind {
             0 => SessionChange::SystemVariable {
                 name: data.lenenc_bytes()?,
@@ -90,7 +90,7 @@ impl<'a> Iterator for SessionChanges<'a> {
         }
         let item = self.read_item();
         if item.is_err() {
-            self.reader = Reader::new(&[]);
+            self.reader = PayloadReader::new(&[]);
         }
         Some(item)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::attributes::take_value;
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 /// The only flag of a type; all other bits belong to it.
 const UNSIGNED: u16 = 1 << 15;
@@ -37,7 +37,7 @@ pub(crate) fn read(
     are_named: bool,
     long: &BTreeMap<u16, Vec<u8>>,
 ) -> Result<Vec<Value>, Malformed> {
-    let (mut reader, mut types) = (Reader::new(values), Reader::new(types));
+    let (mut reader, mut types) = (PayloadReader::new(values), PayloadReader::new(types));
     (0..count)
         .map(|index| {
             let kind = types.u16()?;
@@ -108,7 +108,7 @@ fn decode(kind: u16, bytes: &[u8]) -> Result<Value, Malformed> {
 }
 
 fn date_time(bytes: &[u8]) -> Result<Value, Malformed> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = PayloadReader::new(bytes);
     let mut byte = || {
         if reader.is_empty() {
             Ok(0)
@@ -126,7 +126,7 @@ fn date_time(bytes: &[u8]) -> Result<Value, Malformed> {
 }
 
 fn time(bytes: &[u8]) -> Result<Value, Malformed> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = PayloadReader::new(bytes);
     if reader.is_empty() {
         return Ok(Value::Time("00:00:00".to_owned()));
     }
@@ -140,7 +140,7 @@ fn time(bytes: &[u8]) -> Result<Value, Malformed> {
     )))
 }
 
-fn fraction(reader: &mut Reader<'_>) -> Result<String, Malformed> {
+fn fraction(reader: &mut PayloadReader<'_>) -> Result<String, Malformed> {
     match reader.is_empty() {
         true => Ok(String::new()),
         false => Ok(format!(".{:06}", reader.u32()?)),

@@ -25,13 +25,13 @@ pub(crate) use fork::loss_accepted;
 pub use orders::{reign, tasks};
 pub use restores::jobs_elsewhere;
 pub(crate) use restores::{has_data, installing, interrupted, may_replace, of_older_lineage};
-pub use scene::{Commit, Scene, backups_of, restores_of};
+pub use scene::{BackupContext, Commit, backups_of, restores_of};
 pub use schedule::next_ms;
 pub use stock::{COLLECT_MS_MAX, Finding, note};
 pub(crate) use workers::unfit;
 
 /// The next step for one replica set, if there is one.
-pub fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     if scene.is_deleted() {
         return None;
     }

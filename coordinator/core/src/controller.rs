@@ -28,14 +28,14 @@ use crate::{
         invariants::{self, Growth},
         mass_failure::MassFailure,
         table::PhaseName,
-        timeline::Seen,
+        timeline::RecordAge,
     },
     health::{Health, Heard, SILENCE_MS},
     log::{
         apply, audit,
         command::{Change, Command, RecordKey},
         moves,
-        requests::Outcome,
+        requests::CommandResult,
         set_members::SetMembers,
         state::State,
     },
@@ -74,7 +74,7 @@ pub struct Core {
     proposal_count: u64,
     deliveries: Deliveries,
     /// Since when each replica set's record is seen as it is.
-    seen: BTreeMap<ReplicaSetName, Seen>,
+    seen: BTreeMap<ReplicaSetName, RecordAge>,
     blocked: BTreeMap<ReplicaSetName, String>,
     /// Why a tablet's reports are not listened to; kept so that the audit says it once.
     refused: BTreeMap<TabletAlias, String>,
@@ -321,7 +321,7 @@ impl Core {
         &mut self,
         index: u64,
         command: &Command,
-        outcome: &Outcome,
+        outcome: &CommandResult,
         sets: &BTreeSet<ReplicaSetName>,
     ) {
         let revision = Revision(index);

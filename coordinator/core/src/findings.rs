@@ -49,7 +49,7 @@ pub struct Finding {
 
 /// What the leader knows.
 #[derive(Clone, Copy)]
-pub struct Sight<'a> {
+pub struct ClusterView<'a> {
     pub core: &'a Core,
     pub status: &'a NodeStatus,
 }
@@ -78,7 +78,7 @@ impl About<'_> {
     }
 }
 
-impl<'a> Sight<'a> {
+impl<'a> ClusterView<'a> {
     pub fn tablets(self, set: &ReplicaSetName) -> impl Iterator<Item = &'a Tablet> {
         let aliases = self.core.members().of_set(set);
         aliases.filter_map(move |alias| Some(&self.core.state().tablets.get(alias)?.value))
@@ -129,7 +129,7 @@ impl<'a> Sight<'a> {
 
 /// All findings, worst first. `stock` says what was seen in a set's store; `certificate_ms` is what remains of the leader's certificate.
 pub fn findings(
-    sight: Sight<'_>,
+    sight: ClusterView<'_>,
     stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
     certificate_ms: Option<u64>,
     hosts: &Hosts,
@@ -191,7 +191,7 @@ pub fn findings(
 }
 
 /// The reason may quote a row, so only `vtctl workflow show` has it.
-fn workflows(sight: Sight<'_>, all: &mut Vec<Finding>) {
+fn workflows(sight: ClusterView<'_>, all: &mut Vec<Finding>) {
     let workflows = sight.core.state().workflows.values().map(|it| &it.value);
     for workflow in workflows.filter(|it| it.error.is_some() && !it.is_finished()) {
         let (subject, name) = (RecordKey::Workflow(workflow.id), workflow.name());

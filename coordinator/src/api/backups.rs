@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
     backup::Commit,
-    intent::backups::{BackupChange, Desk},
+    intent::backups::{BackupChange, LeaderView},
     log::{command::RecordKey, refusal::Refusal},
 };
 use vt_proto::{
@@ -58,7 +58,7 @@ impl Backups {
 
     async fn read<T: Send + 'static>(
         &self,
-        look: impl FnOnce(Desk<'_>) -> Result<T, Refusal> + Send + 'static,
+        look: impl FnOnce(LeaderView<'_>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Status> {
         let look = move |core: &Core, status: &NodeStatus| look(core.desk(status.now));
         let found = self.node.read(true, look).await.map_err(error::of_read)?;
@@ -68,7 +68,7 @@ impl Backups {
     async fn write(
         &self,
         request_id: String,
-        make: impl Fn(Desk<'_>) -> Result<Commit, Refusal> + Clone + Send + 'static,
+        make: impl Fn(LeaderView<'_>) -> Result<Commit, Refusal> + Clone + Send + 'static,
     ) -> Result<Written, Status> {
         let make = move |core: &Core, id: &str, now| Ok(make(core.desk(now))?.into_command(id));
         write(&self.node, request_id, CONFLICTS_MAX, make).await

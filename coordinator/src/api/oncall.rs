@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vt_coordinator_core::{
     Core,
-    findings::{self, Finding, Sight},
+    findings::{self, ClusterView, Finding},
     intent,
     log::command::RecordKey,
 };
@@ -45,7 +45,7 @@ fn count(well: usize, all: usize) -> Option<wire::Count> {
 }
 
 /// The cluster in figures.
-pub fn overview(sight: Sight<'_>, found: &CurrentFindings) -> wire::StatusView {
+pub fn overview(sight: ClusterView<'_>, found: &CurrentFindings) -> wire::StatusView {
     let (state, members) = (sight.core.state(), &sight.status.members);
     let sets = state.replica_sets.len();
     let heard = state
@@ -70,7 +70,7 @@ pub fn overview(sight: Sight<'_>, found: &CurrentFindings) -> wire::StatusView {
     }
 }
 
-fn set_loads(sight: Sight<'_>, monitor: &Monitor) -> Vec<wire::ReplicaSetLoad> {
+fn set_loads(sight: ClusterView<'_>, monitor: &Monitor) -> Vec<wire::ReplicaSetLoad> {
     let history = monitor.history();
     let sets = sight.core.state().replica_sets.iter();
     sets.map(|(name, set)| wire::ReplicaSetLoad {
@@ -111,7 +111,7 @@ impl OnCall {
     }
 
     /// The findings of this moment, as the caller may read them.
-    pub fn findings(&self, sight: Sight<'_>, is_viewer: bool) -> Arc<CurrentFindings> {
+    pub fn findings(&self, sight: ClusterView<'_>, is_viewer: bool) -> Arc<CurrentFindings> {
         let found = self.monitor.look(sight);
         match is_viewer {
             true => Arc::new(found.reworded(viewers::finding)),
@@ -121,7 +121,7 @@ impl OnCall {
 
     fn status(
         &self,
-        sight: Sight<'_>,
+        sight: ClusterView<'_>,
         about: &str,
         is_viewer: bool,
     ) -> Result<wire::StatusView, Status> {
@@ -187,7 +187,7 @@ impl wire::on_call_server::OnCall for OnCall {
         }
         let is_viewer = caller::is_viewer();
         let look = move |core: &Core, status: &NodeStatus| {
-            this.status(Sight { core, status }, &about, is_viewer)
+            this.status(ClusterView { core, status }, &about, is_viewer)
         };
         self.node
             .read(true, look)
@@ -203,7 +203,7 @@ impl wire::on_call_server::OnCall for OnCall {
         let (part, host) = (request.get_ref().part(), request.into_inner().host);
         let unknown = Status::not_found(format!("no tablet and no coordinator is on host {host}"));
         let look = move |core: &Core, status: &NodeStatus| {
-            findings::objections_to_stop(Sight { core, status }, &host, part)
+            findings::objections_to_stop(ClusterView { core, status }, &host, part)
         };
         let objections = self
             .node
@@ -219,8 +219,9 @@ impl wire::on_call_server::OnCall for OnCall {
         request: Request<wire::GetActivityRequest>,
     ) -> Result<Response<wire::ActivityView>, Status> {
         let monitor = self.monitor.clone();
-        let look =
-            move |core: &Core, status: &NodeStatus| set_loads(Sight { core, status }, &monitor);
+        let look = move |core: &Core, status: &NodeStatus| {
+            set_loads(ClusterView { core, status }, &monitor)
+        };
         let replica_sets = self.node.read(true, look).await.map_err(error::of_read)?;
         let activity = self.survey.activity(request.into_inner().since_start).await;
         let mut view = wire::ActivityView {

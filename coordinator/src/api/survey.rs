@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 use tonic::Status;
-use vt_coordinator_core::findings::{Host, Sight};
+use vt_coordinator_core::findings::{ClusterView, Host};
 use vt_proto::inspection::keyspace_of;
 use vt_proto::wire::{
     ActivityView, BusySession, EndSession, Inspect, KeyspaceLoad, KillSessionRequest, LogFile,
@@ -61,7 +61,9 @@ impl Survey {
             steps.tick().await;
             let load = self.ask_hosts(&monitor).await;
             let sample = node.read(false, |core, status| {
-                status.is_leader.then(|| Sample::of(Sight { core, status }))
+                status
+                    .is_leader
+                    .then(|| Sample::of(ClusterView { core, status }))
             });
             match sample.await {
                 Ok(Some(sample)) => monitor.history().add(sample, load),

@@ -99,7 +99,7 @@ fn render_with(
         monotonic_ms: 60_000,
         unix_ms: 60_000,
     };
-    let sight = Sight {
+    let sight = ClusterView {
         core,
         status: &NodeStatus {
             is_leader,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use maud::Markup;
-use vt_coordinator_core::{backup::Stocktaking, findings::Sight, log::state::State};
+use vt_coordinator_core::{backup::Stocktaking, findings::ClusterView, log::state::State};
 use vt_proto::{
     ids::ReplicaSetName,
     text::duration_text,
@@ -40,7 +40,7 @@ impl Visitor {
 /// `found` and `activity` have only what the visitor may see. Text from the state passes through [`View::private`],
 /// [`View::sql`] or [`View::event`].
 pub struct View<'a> {
-    pub sight: Sight<'a>,
+    pub sight: ClusterView<'a>,
     pub found: &'a CurrentFindings,
     pub history: &'a History,
     /// Empty on pages that do not show it.

@@ -1,11 +1,11 @@
 //! Metrics of backups, by replica set. Only the leader has them.
 
 use prometheus_client::registry::Registry;
-use vt_coordinator_core::backup::{ALARMS, Scene, Stocktaking};
+use vt_coordinator_core::backup::{ALARMS, BackupContext, Stocktaking};
 
 use super::gauges::{Gauges, register};
 
-type Measure = fn(&Scene<'_>, &Stocktaking) -> Option<f64>;
+type Measure = fn(&BackupContext<'_>, &Stocktaking) -> Option<f64>;
 
 const MEASURES: [(&str, &str, Measure); 5] = [
     (
@@ -63,7 +63,7 @@ impl BackupMetrics {
         }
     }
 
-    pub fn observe(&self, scene: &Scene<'_>, stock: &Stocktaking) {
+    pub fn observe(&self, scene: &BackupContext<'_>, stock: &Stocktaking) {
         let set = ("replica_set", scene.set.name.to_string());
         let labels = vec![set.clone()];
         for (family, (_, _, measure)) in self.measured.iter().zip(MEASURES) {

@@ -2,7 +2,7 @@
 
 use prometheus_client::registry::Registry;
 use vt_coordinator_core::{
-    findings::Sight,
+    findings::ClusterView,
     workflow::{self, Situation, shard_usage},
 };
 use vt_proto::wire::{ShardUsage, WorkflowReport};
@@ -47,7 +47,7 @@ impl TopologyMetrics {
     }
 
     /// Replaces all series, so that those of deleted shards and finished workflows end.
-    pub fn observe(&self, sight: Sight<'_>) {
+    pub fn observe(&self, sight: ClusterView<'_>) {
         let all = [&self.serving, &self.workflow_state].into_iter();
         all.chain(&self.shards)
             .chain(&self.workflows)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use vt_coordinator_core::findings::Sight;
+use vt_coordinator_core::findings::ClusterView;
 use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
     wire::RouterLoad,
@@ -77,7 +77,7 @@ struct TabletSample {
 }
 
 impl Sample {
-    pub fn of(sight: Sight<'_>) -> Self {
+    pub fn of(sight: ClusterView<'_>) -> Self {
         let tablet = |alias: &TabletAlias| TabletSample {
             alias: alias.clone(),
             lag_ms: sight

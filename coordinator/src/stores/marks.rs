@@ -1,6 +1,6 @@
 //! Finds the prepares, decisions and commits of atomic commits in archived events.
 
-use vt_coordinator_core::backup::whole_commits::{Mark, Step};
+use vt_coordinator_core::backup::whole_commits::{Mark, XaStep};
 use vt_proto::{
     atomic_commit::{CommitId, DECISIONS, SCHEMA, Xid, has_receipts, participants},
     gtid::GtidSet,
@@ -37,7 +37,7 @@ pub struct Finder {
     open: GtidSet,
     branch: Option<Xid>,
     decisions: Option<TableMap>,
-    found: Option<(CommitId, Step)>,
+    found: Option<(CommitId, XaStep)>,
 }
 
 impl Finder {
@@ -115,13 +115,13 @@ impl Finder {
             Event::Statement { text, .. } => match XaStatement::parse(text) {
                 Some(XaStatement::Start(name)) => self.branch = Xid::of_logged(name),
                 Some(XaStatement::Rollback(name)) => {
-                    self.found = Xid::of_logged(name).map(|it| (it.id, Step::Rollback));
+                    self.found = Xid::of_logged(name).map(|it| (it.id, XaStep::Rollback));
                 }
                 Some(XaStatement::Commit(name)) => {
                     self.found = Xid::of_logged(name).map(|it| {
                         (
                             it.id,
-                            Step::Commit {
+                            XaStep::Commit {
                                 decider: it.decider,
                             },
                         )
@@ -138,7 +138,7 @@ impl Finder {
                 self.found = self.branch.take().map(|it| {
                     (
                         it.id,
-                        Step::Prepare {
+                        XaStep::Prepare {
                             decider: it.decider,
                         },
                     )
@@ -162,7 +162,7 @@ impl Finder {
             if let [Some(id), Some(sets), ..] = row
                 && !sets.is_empty()
             {
-                let step = Step::Decision {
+                let step = XaStep::Decision {
                     participants: participants(sets),
                     has_receipts: has_receipts(sets),
                 };
@@ -226,7 +226,7 @@ mod tests {
         all
     }
 
-    fn marks(segments: &[Segment]) -> anyhow::Result<Vec<(u128, Step)>> {
+    fn marks(segments: &[Segment]) -> anyhow::Result<Vec<(u128, XaStep)>> {
         let mut finder = Finder::default();
         for segment in segments {
             finder.take(segment, &gtids("1-1000"));
@@ -238,14 +238,14 @@ mod tests {
     #[test]
     fn marks_are_found_with_any_row_image_and_in_compressed_transactions() {
         let steps = [
-            Step::Prepare {
+            XaStep::Prepare {
                 decider: "a".parse().unwrap(),
             },
-            Step::Decision {
+            XaStep::Decision {
                 participants: participants(b"b"),
                 has_receipts: false,
             },
-            Step::Commit {
+            XaStep::Commit {
                 decider: "a".parse().unwrap(),
             },
         ];

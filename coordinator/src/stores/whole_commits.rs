@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vt_coordinator_core::backup::whole_commits::{
-    Cut, Log, MARGIN_US, Step, cuts, earlier_start_us,
+    Cut, Log, MARGIN_US, XaStep, cuts, earlier_start_us,
 };
 use vt_proto::{gtid::GtidSet, ids::ReplicaSetName};
 use vt_store::{Excerpt, Moment, Plan, Store};
@@ -273,7 +273,7 @@ impl Search<'_> {
                 }
                 // A keyspace is whole without the branches that lie outside it, but not without the decisions.
                 let is_outside =
-                    self.scope == Scope::Keyspace && matches!(mark.step, Step::Decision { .. });
+                    self.scope == Scope::Keyspace && matches!(mark.step, XaStep::Decision { .. });
                 if let Some(why) = self.unavailable.get(set).filter(|_| !is_outside) {
                     self.doubts
                         .insert(format!("some also wrote to {set}, but {why}"));

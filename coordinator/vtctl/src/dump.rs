@@ -20,7 +20,7 @@ mod text;
 
 pub use definition::Definition;
 pub use files::Part;
-pub use position::Made;
+pub use position::DumpPosition;
 pub use remark::{Remark, Severity};
 pub use session::Settings;
 pub use step::{DumpStep, Effect};

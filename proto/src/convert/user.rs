@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, fmt};
 
 use super::{ConvertError, parse, parse_unless_empty};
 use crate::{
-    user::{PasswordHashes, Place, Rights, User},
+    user::{GrantScope, PasswordHashes, Rights, User},
     wire,
 };
 
-impl From<(&Place, Rights)> for wire::Grant {
-    fn from((place, rights): (&Place, Rights)) -> Self {
+impl From<(&GrantScope, Rights)> for wire::Grant {
+    fn from((place, rights): (&GrantScope, Rights)) -> Self {
         Self {
             keyspace: place.to_string(),
             read: rights.read,
@@ -21,7 +21,7 @@ impl From<(&Place, Rights)> for wire::Grant {
     }
 }
 
-impl TryFrom<wire::Grant> for (Place, Rights) {
+impl TryFrom<wire::Grant> for (GrantScope, Rights) {
     type Error = ConvertError;
 
     fn try_from(grant: wire::Grant) -> Result<Self, ConvertError> {
@@ -37,11 +37,11 @@ impl TryFrom<wire::Grant> for (Place, Rights) {
 }
 
 /// Rights by place, each place once and with some right.
-pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<Place, Rights>, ConvertError> {
+pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<GrantScope, Rights>, ConvertError> {
     let mut grants = BTreeMap::new();
     for (index, grant) in messages.into_iter().enumerate() {
         let field = format!("grants[{index}]");
-        let (place, rights) = <(Place, Rights)>::try_from(grant)
+        let (place, rights) = <(GrantScope, Rights)>::try_from(grant)
             .map_err(|error: ConvertError| error.within(&field))?;
         if rights == Rights::NONE {
             return Err(ConvertError::new(&field, "it contains no rights"));

@@ -22,10 +22,10 @@ const STREAMS_IN_TURN: usize = 3;
 
 /// Its clones share what it knows.
 #[derive(Clone, Debug, Default)]
-pub struct Catalog(Arc<Mutex<BTreeMap<Shelf, Known>>>);
+pub struct Catalog(Arc<Mutex<BTreeMap<Shelf, CachedListings>>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedListings {
     streams: Streams,
     /// By id, with the size of the object.
     manifests: BTreeMap<String, (u64, Manifest)>,
@@ -101,7 +101,7 @@ impl Store {
         self
     }
 
-    fn known<T>(&self, shelf: &Shelf, work: impl FnOnce(&mut Known) -> T) -> Option<T> {
+    fn known<T>(&self, shelf: &Shelf, work: impl FnOnce(&mut CachedListings) -> T) -> Option<T> {
         let catalog = self.catalog.as_ref()?;
         let mut shelves = catalog.0.lock().unwrap_or_else(PoisonError::into_inner);
         Some(work(shelves.entry(shelf.clone()).or_default()))

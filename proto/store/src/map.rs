@@ -14,12 +14,12 @@ use crate::{
 
 /// Where a page lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct PageSlot {
     pub(crate) pack: u32,
     pub(crate) slot: u32,
 }
 
-impl Place {
+impl PageSlot {
     /// A page of zeros, which is not stored.
     pub const ZEROS: Self = Self {
         pack: u32::MAX,
@@ -60,11 +60,11 @@ pub struct Map {
 }
 
 impl MappedFile {
-    pub fn new(name: String, size: u64, page_size: u32, places: &[Place]) -> Self {
+    pub fn new(name: String, size: u64, page_size: u32, places: &[PageSlot]) -> Self {
         let mut runs: Vec<Run> = Vec::new();
-        for (page, &Place { pack, slot }) in (0..)
+        for (page, &PageSlot { pack, slot }) in (0..)
             .zip(places)
-            .filter(|(_, place)| **place != Place::ZEROS)
+            .filter(|(_, place)| **place != PageSlot::ZEROS)
         {
             match runs.last_mut() {
                 Some(run)

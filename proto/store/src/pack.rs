@@ -8,7 +8,7 @@ use zstd::bulk::{Compressor, Decompressor};
 
 use crate::{
     error::{Result, StoreError, unless_lost},
-    map::{Map, MappedFile, PackName, Place},
+    map::{Map, MappedFile, PackName, PageSlot},
     objects::{Object, blocking},
     progress::now_ms,
     sealed::{Cipher, Seal},
@@ -62,7 +62,7 @@ struct OpenPack {
 }
 
 enum Examined {
-    Known(Place),
+    Known(PageSlot),
     New { hash: Hash, compressed: Vec<u8> },
 }
 
@@ -71,7 +71,7 @@ pub struct Packer {
     cipher: Cipher,
     folder: String,
     /// Sorted.
-    known: Vec<(Hash, Place)>,
+    known: Vec<(Hash, PageSlot)>,
     packs: Vec<PackName>,
     open: Option<OpenPack>,
     full: Vec<Object>,
@@ -82,7 +82,7 @@ pub struct Packer {
 
 impl Packer {
     /// Takes pages of at most 64 KiB, of which the last may be short, and says where each one lies.
-    pub fn add(&mut self, bytes: &[u8], page_size: usize) -> Vec<Place> {
+    pub fn add(&mut self, bytes: &[u8], page_size: usize) -> Vec<PageSlot> {
         let share = (bytes.len() / page_size)
             .div_ceil(self.threads)
             .max(PAGES_PER_THREAD_MIN)
@@ -121,7 +121,7 @@ impl Packer {
             .chunks(page_size)
             .map(|page| {
                 if *page == ZEROS[..page.len()] {
-                    return Examined::Known(Place::ZEROS);
+                    return Examined::Known(PageSlot::ZEROS);
                 }
                 let hash = hash(&key, page);
                 match self.known.binary_search_by_key(&hash, |(hash, _)| *hash) {
@@ -137,7 +137,7 @@ impl Packer {
             .collect()
     }
 
-    fn append(&mut self, hash: Hash, compressed: &[u8]) -> Place {
+    fn append(&mut self, hash: Hash, compressed: &[u8]) -> PageSlot {
         let open = self.open.get_or_insert_with(|| {
             let id = format!("{:013}-{:016x}", now_ms(), rand::random::<u64>());
             let seal = self.cipher.seal(&format!("{}/{id}", self.folder));
@@ -148,7 +148,7 @@ impl Packer {
                 body: Vec::with_capacity(PACK_BYTES_MAX + 2 * PAGE_SIZE_MAX),
             }
         });
-        let place = Place {
+        let place = PageSlot {
             pack: self.packs.len() as u32,
             slot: (open.head.len() / LINE_LENGTH) as u32,
         };
@@ -249,7 +249,7 @@ impl Store {
                 known.extend(
                     lines(&opened.head)
                         .zip(0..)
-                        .map(|((hash, _), slot)| (hash, Place { pack, slot })),
+                        .map(|((hash, _), slot)| (hash, PageSlot { pack, slot })),
                 );
                 packs.push(PackName {
                     id,

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Step {
+pub struct ProgressReport {
     pub name: &'static str,
     pub done: u64,
     /// Zero where it is not known.
@@ -11,15 +11,15 @@ pub struct Step {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<Step>>);
+pub struct Progress(Arc<Mutex<ProgressReport>>);
 
 impl Progress {
-    pub fn now(&self) -> Step {
+    pub fn now(&self) -> ProgressReport {
         *self.step()
     }
 
     pub fn begin(&self, name: &'static str, total: u64) {
-        *self.step() = Step {
+        *self.step() = ProgressReport {
             name,
             done: 0,
             total,
@@ -30,7 +30,7 @@ impl Progress {
         self.step().done += by;
     }
 
-    fn step(&self) -> MutexGuard<'_, Step> {
+    fn step(&self) -> MutexGuard<'_, ProgressReport> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -87,7 +87,7 @@ impl Incoming {
         let local = listener.local_addr()?;
         let (sender, ready) = mpsc::channel(READY_MAX);
         let gate = Gate::new(limits, metrics.connections(name));
-        let door = Door {
+        let door = ListenerState {
             mode,
             gate: gate.clone(),
             name,
@@ -147,7 +147,7 @@ impl axum::extract::connect_info::Connected<axum::serve::IncomingStream<'_, Inco
 }
 
 /// What the accepting task and its handshakes share.
-struct Door {
+struct ListenerState {
     mode: Mode,
     gate: Arc<Gate>,
     name: &'static str,
@@ -155,7 +155,7 @@ struct Door {
     ready: mpsc::Sender<Connection>,
 }
 
-impl Door {
+impl ListenerState {
     async fn run(self: Arc<Self>, listener: TcpListener) {
         let mut handshakes = JoinSet::new();
         let mut sweep = interval(CHECK_PERIOD);

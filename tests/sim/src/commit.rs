@@ -21,7 +21,7 @@ mod server;
 mod snapshot;
 mod world;
 
-use crate::stories::{Outcome, Story, Telling};
+use crate::stories::{RunOptions, RunResult, Simulation};
 
 /// A rule that the models break on purpose, to show that a check notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Sabotage {
 pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
-    telling: Telling,
+    telling: RunOptions,
 }
 
 /// How often something happened in a run.
@@ -56,19 +56,19 @@ impl Plan {
         Self {
             seed,
             sabotage,
-            telling: Telling::default(),
+            telling: RunOptions::default(),
         }
     }
 }
 
-impl Story for Plan {
+impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut Telling {
+    fn telling(&mut self) -> &mut RunOptions {
         &mut self.telling
     }
 
-    fn run(&self) -> Outcome<Seen> {
+    fn run(&self) -> RunResult<Seen> {
         world::run(self)
     }
 }

@@ -29,7 +29,7 @@ const PROGRESS_EVERY: usize = 1_000;
 
 /// How much of a story is told.
 #[derive(Clone, Debug, Default)]
-pub struct Telling {
+pub struct RunOptions {
     /// Only these faults of the seed's schedule happen; all if none are named.
     pub only_faults: Option<Vec<usize>>,
     /// Line by line.
@@ -37,13 +37,13 @@ pub struct Telling {
 }
 
 /// A world with its seed.
-pub trait Story: Clone + Sync + RefUnwindSafe {
+pub trait Simulation: Clone + Sync + RefUnwindSafe {
     /// What is counted in it, beside what must not happen.
     type Seen: Clone + Debug + Default + PartialEq;
 
-    fn telling(&mut self) -> &mut Telling;
+    fn telling(&mut self) -> &mut RunOptions;
 
-    fn run(&self) -> Outcome<Self::Seen>;
+    fn run(&self) -> RunResult<Self::Seen>;
 
     /// The same world with these faults of its schedule alone.
     fn with_faults(&self, only: Vec<usize>) -> Self {
@@ -62,7 +62,7 @@ pub trait Story: Clone + Sync + RefUnwindSafe {
 
 /// How a story ended.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Outcome<Seen> {
+pub struct RunResult<Seen> {
     pub violation: Option<Violation>,
     pub trace: Vec<String>,
     /// How many faults the seed's schedule has.
@@ -71,7 +71,7 @@ pub struct Outcome<Seen> {
     pub seen: Seen,
 }
 
-impl<Seen> Outcome<Seen> {
+impl<Seen> RunResult<Seen> {
     /// The end of the story.
     fn last_lines(&self) -> String {
         let from = self.trace.len().saturating_sub(TRACE_LINES_SHOWN);
@@ -80,21 +80,21 @@ impl<Seen> Outcome<Seen> {
 }
 
 /// Tells a story; a panic of the code under test is a violation like any other.
-pub fn tell<S: Story>(story: &S) -> Outcome<S::Seen> {
+pub fn tell<S: Simulation>(story: &S) -> RunResult<S::Seen> {
     panic::catch_unwind(|| story.run()).unwrap_or_else(|cause| {
         let text = cause
             .downcast_ref::<String>()
             .cloned()
             .or_else(|| cause.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        Outcome {
+        RunResult {
             violation: Some(format!("panic: {}", text.unwrap_or_default())),
-            ..Outcome::default()
+            ..RunResult::default()
         }
     })
 }
 
 /// Tells the stories of many seeds on both processors; returns those that fail as wanted, lowest first, once there are enough.
-pub fn failing<S: Story>(
+pub fn failing<S: Simulation>(
     seeds: impl IntoIterator<Item = u64>,
     story: impl Fn(u64) -> S + Sync,
     wanted: impl Fn(&str) -> bool + Sync,
@@ -133,7 +133,7 @@ pub fn failing<S: Story>(
 }
 
 /// Demands that no story fails; the first that does is shown in its shortest form.
-pub fn hold<S: Story>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(u64) -> S + Sync) {
+pub fn hold<S: Simulation>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(u64) -> S + Sync) {
     let found = failing(seeds, &story, |_| true, FAILING_ENOUGH);
     let Some((seed, violation)) = found.first() else {
         return;
@@ -147,7 +147,7 @@ pub fn hold<S: Story>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(u64) 
 }
 
 /// The fewest faults with which the story still fails, found by leaving out ever smaller parts.
-fn shortest<S: Story>(story: &S) -> (Vec<usize>, Outcome<S::Seen>) {
+fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
     let mut kept: Vec<usize> = (0..tell(story).faults).collect();
     let mut part = kept.len().div_ceil(2);
     let mut runs = 0;
@@ -178,7 +178,7 @@ pub struct Seeds {
 
 impl Seeds {
     /// Demands that the stories hold, one in `share` of them; or replays the one that was asked for.
-    pub fn hold<S: Story>(&self, share: u64, story: impl Fn(u64) -> S + Sync) {
+    pub fn hold<S: Simulation>(&self, share: u64, story: impl Fn(u64) -> S + Sync) {
         if let Some(seed) = self.number("SEED") {
             return replay(seed, &story(seed));
         }
@@ -195,7 +195,7 @@ impl Seeds {
     }
 }
 
-fn replay<S: Story>(seed: u64, story: &S) {
+fn replay<S: Simulation>(seed: u64, story: &S) {
     let outcome = tell(&story.aloud());
     for line in &outcome.trace {
         println!("{line}");
@@ -222,7 +222,7 @@ pub fn once_failed(file: &str) -> Vec<u64> {
 }
 
 /// A seed is a story: told twice, it is the same one.
-pub fn replays<S: Story>(story: impl Fn(u64) -> S) {
+pub fn replays<S: Simulation>(story: impl Fn(u64) -> S) {
     for seed in [1, 2, 3] {
         let [once, again] = [(); 2].map(|()| tell(&story(seed).aloud()));
         assert!(once == again, "seed {seed} told two stories");

@@ -26,7 +26,7 @@ mod moves;
 mod server;
 mod world;
 
-use crate::stories::{Outcome, Story, Telling};
+use crate::stories::{RunOptions, RunResult, Simulation};
 
 /// The workflow of a run, and the keyspace that it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub struct Plan {
     /// None: the seed chooses a schema change or a first sharding.
     pub scenario: Option<Scenario>,
     pub sabotage: Option<Sabotage>,
-    telling: Telling,
+    telling: RunOptions,
 }
 
 /// How often something happened in a run.
@@ -98,7 +98,7 @@ impl Plan {
             seed,
             scenario: None,
             sabotage: None,
-            telling: Telling::default(),
+            telling: RunOptions::default(),
         }
     }
 
@@ -117,14 +117,14 @@ impl Plan {
     }
 }
 
-impl Story for Plan {
+impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut Telling {
+    fn telling(&mut self) -> &mut RunOptions {
         &mut self.telling
     }
 
-    fn run(&self) -> Outcome<Seen> {
+    fn run(&self) -> RunResult<Seen> {
         use Scenario::{MoveByClone, MoveByCopy, MoveTables};
         match self.scenario {
             Some(scenario @ (MoveByCopy | MoveByClone | MoveTables)) => moves::run(self, scenario),

@@ -19,12 +19,12 @@ pub const VALUE_BYTES: usize = 200;
 
 /// Where a member serves clients, and what they show there: nothing in plaintext.
 #[derive(Clone)]
-pub struct Door {
+pub struct ApiEndpoint {
     pub address: SocketAddr,
     pub shown: Option<Credentials>,
 }
 
-impl Door {
+impl ApiEndpoint {
     /// How to get in as an agent.
     pub fn endpoint_of_agents(&self) -> anyhow::Result<Endpoint> {
         self.endpoint_with(self.shown.as_ref().map(|shown| &shown.agent))
@@ -55,7 +55,7 @@ impl Door {
     }
 }
 
-impl fmt::Display for Door {
+impl fmt::Display for ApiEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address.fmt(f)
     }
@@ -67,7 +67,7 @@ pub trait Client: Sized + Send + 'static {
     type Watch: Send + 'static;
 
     /// The client of the record with this number, connected to the member behind the door.
-    fn new(door: &Door, channel: Channel, number: usize) -> Self;
+    fn new(door: &ApiEndpoint, channel: Channel, number: usize) -> Self;
 
     /// Whether the member at the other end leads its group, and the group works.
     fn leads(&mut self) -> impl Future<Output = anyhow::Result<bool>> + Send;
@@ -89,7 +89,7 @@ pub trait Client: Sized + Send + 'static {
 }
 
 /// As many clients of one member as asked for, each with its record in place.
-pub async fn clients<C: Client>(door: &Door, count: usize) -> anyhow::Result<Vec<C>> {
+pub async fn clients<C: Client>(door: &ApiEndpoint, count: usize) -> anyhow::Result<Vec<C>> {
     let mut channels = Vec::new();
     for _ in 0..count.min(CONNECTIONS_MAX) {
         channels.push(door.connect().await?);

@@ -8,7 +8,7 @@ use tonic::{
 };
 use tonic_prost::ProstCodec;
 
-use super::client::{Client, Door, value};
+use super::client::{ApiEndpoint, Client, value};
 
 /// Keys that are put at one time.
 const FILLING: usize = 64;
@@ -98,7 +98,7 @@ pub struct Etcd {
 
 impl Etcd {
     /// Puts as many keys, several at one time.
-    pub async fn fill(leader: &Door, keys: usize) -> anyhow::Result<()> {
+    pub async fn fill(leader: &ApiEndpoint, keys: usize) -> anyhow::Result<()> {
         let mut workers = JoinSet::new();
         for worker in 0..FILLING {
             let mut client = Self::new(leader, leader.connect().await?, 0);
@@ -138,7 +138,7 @@ pub struct Watch {
 impl Client for Etcd {
     type Watch = Watch;
 
-    fn new(_door: &Door, channel: Channel, number: usize) -> Self {
+    fn new(_door: &ApiEndpoint, channel: Channel, number: usize) -> Self {
         Self {
             grpc: Grpc::new(channel),
             key: format!("bench/table-{number}").into_bytes(),

@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    client::{Client, Door},
+    client::{ApiEndpoint, Client},
     process,
 };
 use crate::pki;
@@ -194,8 +194,8 @@ impl Group {
     }
 
     /// Where the members serve clients.
-    pub fn doors(&self) -> Vec<Door> {
-        let each = self.members.iter().map(|member| Door {
+    pub fn doors(&self) -> Vec<ApiEndpoint> {
+        let each = self.members.iter().map(|member| ApiEndpoint {
             address: member.address,
             shown: self.shown.clone(),
         });
@@ -238,7 +238,7 @@ impl Group {
     }
 }
 
-async fn leads<C: Client>(door: &Door) -> anyhow::Result<bool> {
+async fn leads<C: Client>(door: &ApiEndpoint) -> anyhow::Result<bool> {
     C::new(door, door.connect().await?, 0).leads().await
 }
 

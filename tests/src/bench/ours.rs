@@ -9,14 +9,14 @@ use vt_proto::wire::{
 
 use super::{
     agents,
-    client::{Client, Door, value},
+    client::{ApiEndpoint, Client, value},
 };
 
 const KEYSPACE: &str = "bench";
 
 /// One client of one member.
 pub struct Ours {
-    door: Door,
+    door: ApiEndpoint,
     channel: Channel,
     records: RecordsClient<Channel>,
     key: wire::TableKey,
@@ -66,7 +66,7 @@ impl Ours {
 impl Client for Ours {
     type Watch = Streaming<wire::RecordsUpdate>;
 
-    fn new(door: &Door, channel: Channel, number: usize) -> Self {
+    fn new(door: &ApiEndpoint, channel: Channel, number: usize) -> Self {
         Self {
             door: door.clone(),
             records: RecordsClient::new(channel.clone()),

@@ -30,7 +30,7 @@ pub struct Figure {
 
 /// As it stands in the file.
 #[derive(Serialize)]
-struct Line<'a> {
+struct StoredFigure<'a> {
     metric: &'a str,
     unit: &'a str,
     ours: f64,
@@ -126,9 +126,9 @@ pub fn table(figures: &[Figure], peer_name: &str) -> String {
 /// Writes the figures as a list of objects, whole or not at all.
 pub fn write(file: &Path, figures: &[Figure], peer_name: &str) -> anyhow::Result<()> {
     let round = |value: f64| (value * 1e3).round() / 1e3;
-    let lines: Vec<Line<'_>> = figures
+    let lines: Vec<StoredFigure<'_>> = figures
         .iter()
-        .map(|figure| Line {
+        .map(|figure| StoredFigure {
             metric: &figure.metric,
             unit: figure.unit,
             ours: round(figure.ours),

@@ -102,7 +102,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     for (count, message) in told(&mut admin).await? {
         say(&format!("{count} times: {message}"));
     }
-    let found = Found {
+    let found = ScaleResult {
         leader,
         forming,
         elections,
@@ -115,7 +115,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// What was found.
-struct Found {
+struct ScaleResult {
     leader: usize,
     forming: Duration,
     elections: u64,
@@ -127,7 +127,7 @@ struct Found {
     revoked: u64,
 }
 
-fn figures(size: &Size, found: Found) -> Vec<Figure> {
+fn figures(size: &Size, found: ScaleResult) -> Vec<Figure> {
     let followers = |values: &[f64]| {
         let others = values.iter().enumerate();
         let others = others.filter(|(position, _)| *position != found.leader);

@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 
 use super::{
     agents,
-    client::{Client, Door},
+    client::{ApiEndpoint, Client},
     group::{Group, MEMBERS},
 };
 
@@ -31,7 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Registers the tablets with our group: one report each, then their agents are gone.
-pub async fn register(members: &[Door], tablets: usize) -> anyhow::Result<()> {
+pub async fn register(members: &[ApiEndpoint], tablets: usize) -> anyhow::Result<()> {
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
     for _ in 0..REGISTERING {
@@ -56,7 +56,7 @@ pub async fn register(members: &[Door], tablets: usize) -> anyhow::Result<()> {
 
 /// Asks one member after the other until one takes the registration: the leader may change meanwhile.
 async fn register_one(
-    members: &mut impl Iterator<Item = &Door>,
+    members: &mut impl Iterator<Item = &ApiEndpoint>,
     channel: &mut Option<Channel>,
     number: usize,
 ) -> anyhow::Result<()> {
@@ -103,7 +103,7 @@ pub async fn measure<C: Client>(group: &mut Group) -> anyhow::Result<(Duration, 
     Ok((one, began.elapsed()))
 }
 
-async fn answers<C: Client>(door: &Door) -> bool {
+async fn answers<C: Client>(door: &ApiEndpoint) -> bool {
     let ask = async { C::new(door, door.connect().await?, 0).leads().await };
     matches!(timeout(START_TIMEOUT, ask).await, Ok(Ok(_)))
 }

@@ -72,25 +72,26 @@ fn run_bench(arguments: &[String]) -> anyhow::Result<bool> {
     for event in known.iter().filter(chosen) {
         let trials = trials.to_string();
         let found = on_a_bed(&["bench", &trials, event])?;
-        let none = bench::Line::not_played(event);
+        let none = bench::Timings::not_played(event);
         lines.push(found.into_iter().next().unwrap_or(none));
     }
     println!("{}", bench::table(&lines));
     fs::write("failover.json", serde_json::to_string_pretty(&lines)?)?;
-    Ok(lines.iter().all(bench::Line::is_good))
+    Ok(lines.iter().all(bench::Timings::is_good))
 }
 
 /// Rows share a bed until one fails, unless each is to have a fresh one.
 fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyhow::Result<bool> {
     let mut rows = &matrix::chosen(arguments)?[..];
-    let mut lines: Vec<matrix::Line> = Vec::new();
+    let mut lines: Vec<matrix::ScenarioResult> = Vec::new();
     while let Some((first, _)) = rows.split_first() {
         let some = if is_fresh { &rows[..1] } else { rows };
         let numbers: Vec<_> = some.iter().map(|row: &&Row| row.number).collect();
-        let mut found: Vec<matrix::Line> = on_a_bed(&[&["matrix"], &numbers[..]].concat())?;
+        let mut found: Vec<matrix::ScenarioResult> =
+            on_a_bed(&[&["matrix"], &numbers[..]].concat())?;
         if found.is_empty() {
             let none = "its bed ended before it: see what was said above";
-            found.push(matrix::Line::not_played(first, none));
+            found.push(matrix::ScenarioResult::not_played(first, none));
         }
         rows = &rows[found.len()..];
         lines.append(&mut found);
@@ -98,17 +99,18 @@ fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyho
         fs::write("chaos.json", serde_json::to_string_pretty(&lines)?)?;
     }
     // A bound is the 99th percentile of many trials, and the disk of a machine that is shared stands still now and then.
-    let is_late = |line: &&mut matrix::Line| !is_unhurried && line.is_only_late();
+    let is_late = |line: &&mut matrix::ScenarioResult| !is_unhurried && line.is_only_late();
     for line in lines.iter_mut().filter(is_late) {
         println!("{} {} was late: once more", line.number, line.name);
-        let found: Vec<matrix::Line> = on_a_bed(&["matrix", &line.number])?;
+        let found: Vec<matrix::ScenarioResult> = on_a_bed(&["matrix", &line.number])?;
         if let Some(second) = found.into_iter().next() {
             *line = mem::take(line).again(second);
         }
     }
     fs::write("chaos.json", serde_json::to_string_pretty(&lines)?)?;
     println!("{}\n{}", matrix::table(&lines), matrix::summary(&lines));
-    let is_good = |line: &matrix::Line| line.is_good() || is_unhurried && line.wrong.is_empty();
+    let is_good =
+        |line: &matrix::ScenarioResult| line.is_good() || is_unhurried && line.wrong.is_empty();
     Ok(lines.iter().all(is_good))
 }
 
@@ -122,7 +124,7 @@ fn run_soak(every: &str, words: &[&str]) -> anyhow::Result<bool> {
         text.parse::<u32>().context("read MINUTES")?;
     }
     println!("chaos: soak of {minutes} minutes, seed {seed}");
-    let found: Vec<soak::Line> = on_a_bed(&["soak", minutes, every, &seed.to_string()])?;
+    let found: Vec<soak::SoakResult> = on_a_bed(&["soak", minutes, every, &seed.to_string()])?;
     let line = found.first().context("its bed ended before it")?;
     println!("{}", soak::summary(line));
     fs::write("soak.json", serde_json::to_string_pretty(line)?)?;

@@ -10,7 +10,7 @@ use super::{
     fault::Fault,
     matrix,
     timeline::Phase,
-    trial::{self, Outcome},
+    trial::{self, TrialResult},
 };
 
 /// A row of the table: what happens, and the longest gap that clients should see.
@@ -59,7 +59,7 @@ pub fn names() -> Vec<&'static str> {
 
 /// A line of the table; milliseconds.
 #[derive(Serialize, Deserialize)]
-pub struct Line {
+pub struct Timings {
     event: String,
     trials: usize,
     /// Lost something, did not come back, or nothing was written before it was healed.
@@ -76,7 +76,7 @@ pub struct Line {
     refused: u64,
 }
 
-impl Line {
+impl Timings {
     /// Of a row for which there was no bed.
     pub fn not_played(event: &str) -> Self {
         Self {
@@ -130,7 +130,7 @@ pub async fn run(bed: &mut Bed, name: &str, trials: usize, file: &Path) -> anyho
 }
 
 /// Where the time of the longest gap went.
-fn tell_worst(row: &Row, outcomes: &[Outcome]) {
+fn tell_worst(row: &Row, outcomes: &[TrialResult]) {
     let worst = outcomes
         .iter()
         .max_by_key(|it| it.gap.unwrap_or(Duration::MAX));
@@ -146,13 +146,13 @@ fn tell_worst(row: &Row, outcomes: &[Outcome]) {
     }
 }
 
-fn line(row: &Row, trials: usize, outcomes: &[Outcome], failed: usize) -> Line {
+fn line(row: &Row, trials: usize, outcomes: &[TrialResult], failed: usize) -> Timings {
     // Where nothing came, there is no figure to tell.
     let gaps: Option<Vec<_>> = outcomes.iter().map(|it| it.gap).collect();
     let gaps = gaps.unwrap_or_default();
     let phases: Vec<_> = outcomes.iter().map(|it| it.phases.clone()).collect();
     let wholes: Vec<_> = outcomes.iter().map(|it| it.whole).collect();
-    Line {
+    Timings {
         event: row.name.to_owned(),
         trials,
         failed,
@@ -192,7 +192,7 @@ fn median<T: Ord + Copy>(times: &[T]) -> Option<T> {
 }
 
 /// All lines, for people.
-pub fn table(lines: &[Line]) -> String {
+pub fn table(lines: &[Timings]) -> String {
     let mut text = "| event | trials | gap p50 / target | longest gap / target p99 | phases p50, ms | whole p50 / longest | unknown | refused | lost |\n\
                     |---|---|---|---|---|---|---|---|---|\n"
         .to_owned();

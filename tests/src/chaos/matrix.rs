@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     bed::Bed,
-    play::{self, LOADED_FACTOR, Outcome},
+    play::{self, LOADED_FACTOR, PlayResult},
     row::{self, Row},
     rows::{KNOWN, OUT},
 };
 
 /// What came of a row.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Line {
+pub struct ScenarioResult {
     pub number: String,
     pub name: String,
     pub expected: String,
@@ -37,7 +37,7 @@ pub struct Line {
     pub seconds: u64,
 }
 
-impl Line {
+impl ScenarioResult {
     fn of(row: &Row) -> Self {
         Self {
             number: row.number.to_owned(),
@@ -56,7 +56,7 @@ impl Line {
         }
     }
 
-    fn add(&mut self, outcome: &Outcome) {
+    fn add(&mut self, outcome: &PlayResult) {
         let ms = |it: std::time::Duration| u64::try_from(it.as_millis()).unwrap_or(u64::MAX);
         self.trials += 1;
         self.gap_ms = self.gap_ms.max(ms(outcome.gap));
@@ -145,9 +145,9 @@ pub async fn run(bed: &mut Bed, rows: &[&Row], file: &Path) -> anyhow::Result<bo
     Ok(true)
 }
 
-async fn play_row(bed: &mut Bed, row: &Row) -> (Line, bool) {
+async fn play_row(bed: &mut Bed, row: &Row) -> (ScenarioResult, bool) {
     let began = Instant::now();
-    let mut line = Line::of(row);
+    let mut line = ScenarioResult::of(row);
     let mut is_bed_lost = false;
     let swept: &[u64] = if row.swept.is_empty() {
         &[0]
@@ -174,7 +174,7 @@ async fn play_row(bed: &mut Bed, row: &Row) -> (Line, bool) {
     (line, is_bed_lost)
 }
 
-fn tell(row: &Row, swept_ms: u64, outcome: &Outcome) {
+fn tell(row: &Row, swept_ms: u64, outcome: &PlayResult) {
     let at = match row.swept.is_empty() {
         true => String::new(),
         false => format!(" after {swept_ms} ms"),
@@ -207,7 +207,7 @@ pub fn lines<T: serde::de::DeserializeOwned>(file: &Path) -> anyhow::Result<Vec<
 }
 
 /// All lines, for people.
-pub fn table(lines: &[Line]) -> String {
+pub fn table(lines: &[ScenarioResult]) -> String {
     let mut text = "| row | what | must hold | longest gap / bound | whole | unknown | verdict |\n|---|---|---|---|---|---|---|\n".to_owned();
     for line in lines {
         let bound = match line.bound_ms {
@@ -232,18 +232,18 @@ pub fn table(lines: &[Line]) -> String {
 }
 
 /// The last line of a run.
-pub fn summary(lines: &[Line]) -> String {
-    let count = |is: fn(&Line) -> bool| lines.iter().filter(|it| is(it)).count();
+pub fn summary(lines: &[ScenarioResult]) -> String {
+    let count = |is: fn(&ScenarioResult) -> bool| lines.iter().filter(|it| is(it)).count();
     let known = count(|it| !it.is_right() && it.known().is_some());
-    let late = count(Line::is_only_late);
+    let late = count(ScenarioResult::is_only_late);
     let failed = count(|it| !it.is_good()) - late;
-    let tolerated = count(Line::is_tolerated);
+    let tolerated = count(ScenarioResult::is_tolerated);
     let acknowledged: usize = lines.iter().map(|it| it.acknowledged).sum();
     format!(
         "{} rows: {} hold, {tolerated} late, {known} known to fail, {late} too late (twice more than {LOADED_FACTOR} x their bound), {failed} failed; \
          {acknowledged} acknowledged writes; {} scenarios are not played",
         lines.len(),
-        count(Line::is_right) - tolerated,
+        count(ScenarioResult::is_right) - tolerated,
         OUT.len(),
     )
 }

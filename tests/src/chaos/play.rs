@@ -18,7 +18,7 @@ use super::{
     sharded::{self, Workload},
     soak::{self, Phase},
     stage::{Stage, in_ms},
-    step::{Step, Who},
+    step::{ScenarioStep, Who},
     verdict::{self, Promises},
 };
 use crate::cluster::{
@@ -47,7 +47,7 @@ const UNTOUCHED_GAP: Duration = Duration::from_millis(500);
 
 /// What came of a trial.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct PlayResult {
     /// The longest time between two successful writes until it was healed.
     pub gap: Duration,
     /// When that was over: where it is too long, events say what happened until then.
@@ -72,15 +72,15 @@ pub struct Outcome {
     pub is_bed_lost: bool,
 }
 
-impl Outcome {
+impl PlayResult {
     pub fn is_good(&self) -> bool {
         self.wrong.is_empty() && self.late.is_empty()
     }
 }
 
 /// Plays a row once, on a bed that is whole.
-pub async fn play(bed: &mut Bed, row: &Row, swept_ms: u64) -> Outcome {
-    let mut outcome = Outcome::default();
+pub async fn play(bed: &mut Bed, row: &Row, swept_ms: u64) -> PlayResult {
+    let mut outcome = PlayResult::default();
     if let Err(error) = try_to_play(bed, row, swept_ms, &mut outcome).await {
         outcome.wrong.push(format!("{error:#}"));
         outcome.is_bed_lost = true;
@@ -92,12 +92,12 @@ async fn try_to_play(
     bed: &mut Bed,
     row: &Row,
     swept_ms: u64,
-    outcome: &mut Outcome,
+    outcome: &mut PlayResult,
 ) -> anyhow::Result<()> {
     if row.is_sharded() {
         sharded::prepare(bed).await?;
     }
-    let mut scene = Scene::begin(bed, row.leader).await?;
+    let mut scene = RunningScenario::begin(bed, row.leader).await?;
     for step in row.steps {
         if let Err(error) = scene.step(*step, swept_ms).await {
             outcome.wrong.push(format!("{step:?}: {error:#}"));
@@ -114,8 +114,8 @@ async fn try_to_play(
 }
 
 /// Plays a phase of a soak that began then.
-pub async fn play_phase(bed: &mut Bed, phase: &Phase, began: Instant) -> Outcome {
-    let mut outcome = Outcome::default();
+pub async fn play_phase(bed: &mut Bed, phase: &Phase, began: Instant) -> PlayResult {
+    let mut outcome = PlayResult::default();
     if let Err(error) = try_to_play_phase(bed, phase, began, &mut outcome).await {
         outcome.wrong.push(format!("{error:#}"));
     }
@@ -126,9 +126,9 @@ async fn try_to_play_phase(
     bed: &mut Bed,
     phase: &Phase,
     began: Instant,
-    outcome: &mut Outcome,
+    outcome: &mut PlayResult,
 ) -> anyhow::Result<()> {
-    let mut scene = Scene::begin(bed, phase.leader).await?;
+    let mut scene = RunningScenario::begin(bed, phase.leader).await?;
     let start = tokio::time::Instant::now();
     for timed in &phase.steps {
         tokio::time::sleep_until(start + Duration::from_millis(timed.at_ms)).await;
@@ -167,7 +167,7 @@ impl Bounds {
 }
 
 /// A row that is being played.
-struct Scene<'a> {
+struct RunningScenario<'a> {
     stage: Stage<'a>,
     writers: Writers,
     readers: Readers,
@@ -180,7 +180,7 @@ struct Scene<'a> {
     epoch: u64,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> RunningScenario<'a> {
     async fn begin(bed: &'a mut Bed, leader: Who) -> anyhow::Result<Self> {
         let before = bed.wait_until_whole(PATIENCE).await?;
         let stage = Stage::new(bed, primary(&before)?);
@@ -213,11 +213,11 @@ impl<'a> Scene<'a> {
         })
     }
 
-    async fn step(&mut self, step: Step, swept_ms: u64) -> anyhow::Result<()> {
+    async fn step(&mut self, step: ScenarioStep, swept_ms: u64) -> anyhow::Result<()> {
         let bed = &self.stage.bed;
         match step {
-            Step::Swept => tokio::time::sleep(Duration::from_millis(swept_ms)).await,
-            Step::Moves => {
+            ScenarioStep::Swept => tokio::time::sleep(Duration::from_millis(swept_ms)).await,
+            ScenarioStep::Moves => {
                 let (epoch, old) = (self.epoch, self.before.primary.clone());
                 let has_moved =
                     |set: &ReplicaSet| set.serving && set.epoch > epoch && set.primary != old;
@@ -227,34 +227,34 @@ impl<'a> Scene<'a> {
                 self.before.primary = set.primary;
                 self.go_on().await?;
             }
-            Step::SecondSetMoves => {
+            ScenarioStep::SecondSetMoves => {
                 let workload = self.sharded.as_ref().context("a second replica set")?;
                 let has_moved = |set: &ReplicaSet| workload.has_moved(set);
                 bed.wait_for(Set::Second, "another primary", MOVE_LIMIT, has_moved)
                     .await?;
                 self.go_on().await?;
             }
-            Step::Writes => self.go_on().await?,
-            Step::NoWrites(time_ms) => {
+            ScenarioStep::Writes => self.go_on().await?,
+            ScenarioStep::NoWrites(time_ms) => {
                 tokio::time::sleep(SETTLING).await;
                 let (before, end) = (self.writers.count(), in_ms(time_ms));
                 tokio::time::sleep_until(end.into()).await;
                 let more = self.writers.count() - before;
                 ensure!(more == 0, "{more} writes were acknowledged");
             }
-            Step::Blocked(words) => {
+            ScenarioStep::Blocked(words) => {
                 let says =
                     |set: &ReplicaSet| set.blocked.as_ref().is_some_and(|it| it.contains(words));
                 bed.wait(words, SAID_LIMIT, says).await?;
             }
-            Step::Told(kind) => self.wait_until_told(kind).await?,
-            Step::BackedUp => {
+            ScenarioStep::Told(kind) => self.wait_until_told(kind).await?,
+            ScenarioStep::BackedUp => {
                 // A test restore has a low priority, and writers who never pause would leave it no processor.
                 self.writers.slow_down();
                 backups::verified(bed).await?;
             }
-            Step::Refused => self.stage.refusal()?,
-            Step::Repaired(time_ms) => {
+            ScenarioStep::Refused => self.stage.refusal()?,
+            ScenarioStep::Repaired(time_ms) => {
                 let limit = LOADED_FACTOR * Duration::from_millis(time_ms);
                 bed.wait_until_whole(limit).await?;
             }
@@ -286,7 +286,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Heals, waits until all is well, and looks for everything that was promised.
-    async fn end(mut self, bounds: Bounds, outcome: &mut Outcome) -> anyhow::Result<()> {
+    async fn end(mut self, bounds: Bounds, outcome: &mut PlayResult) -> anyhow::Result<()> {
         outcome.gap = self.writers.longest_gap();
         outcome.gap_end = self.writers.gap_end();
         self.writers.forget_gaps();
@@ -318,7 +318,7 @@ impl<'a> Scene<'a> {
     async fn judge_sharded(
         &mut self,
         untouched: Option<Set>,
-        outcome: &mut Outcome,
+        outcome: &mut PlayResult,
     ) -> anyhow::Result<()> {
         let Some(workload) = self.sharded.take() else {
             return Ok(());
@@ -343,7 +343,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Looks for everything that was promised.
-    async fn judge(mut self, bounds: &Bounds, outcome: &mut Outcome) -> anyhow::Result<()> {
+    async fn judge(mut self, bounds: &Bounds, outcome: &mut PlayResult) -> anyhow::Result<()> {
         let ledger = self.writers.finish().await;
         // Asked only now: a failover may have been under way while all looked well.
         let mut after = self.stage.bed.wait_until_whole(PATIENCE).await?;
@@ -416,7 +416,7 @@ fn moves(event: &Event) -> bool {
 }
 
 /// Prints what does not hold, with what was decided and what clients were told.
-pub fn tell_trouble(outcome: &Outcome) {
+pub fn tell_trouble(outcome: &PlayResult) {
     if outcome.is_good() {
         return;
     }

@@ -2,7 +2,7 @@
 
 use super::{
     Set, rows,
-    step::{Step, Who},
+    step::{ScenarioStep, Who},
 };
 
 /// Until the cluster is whole again after everything was healed.
@@ -20,7 +20,7 @@ pub struct Row {
     pub name: &'static str,
     /// What must hold, for people.
     pub expected: &'static str,
-    pub steps: &'static [Step],
+    pub steps: &'static [ScenarioStep],
     /// The host of the coordinator that leads when it begins.
     pub leader: Who,
     /// Each is the [`Step::Swept`] of a trial; one trial if there are none.
@@ -47,7 +47,7 @@ pub const fn row(
     number: &'static str,
     name: &'static str,
     expected: &'static str,
-    steps: &'static [Step],
+    steps: &'static [ScenarioStep],
 ) -> Row {
     Row {
         number,
@@ -178,7 +178,7 @@ mod tests {
             assert!(numbers.contains(number), "{number} is no row");
         }
         for row in all {
-            let swept = row.steps.contains(&Step::Swept);
+            let swept = row.steps.contains(&ScenarioStep::Swept);
             assert_eq!(swept, !row.swept.is_empty(), "row {}", row.number);
             assert!(row.steps.iter().any(|step| !step.is_expectation()));
         }

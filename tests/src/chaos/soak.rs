@@ -23,11 +23,11 @@ use super::{
     backups::{self, Moment},
     bed::Bed,
     matrix,
-    play::{self, Outcome},
+    play::{self, PlayResult},
     row::{self, Row},
     rows::KNOWN,
     sharded,
-    step::{Step, Who},
+    step::{ScenarioStep, Who},
 };
 
 /// Rows of a phase. Two that overlap are common, three hurt.
@@ -48,7 +48,7 @@ const BACKUP_PERIOD: &str = "10m";
 pub struct Timed {
     pub at_ms: u64,
     pub row: &'static str,
-    pub step: Step,
+    pub step: ScenarioStep,
 }
 
 /// What is done between two healings.
@@ -62,7 +62,7 @@ pub struct Phase {
 
 /// What came of a soak.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Line {
+pub struct SoakResult {
     pub seed: u64,
     pub phases: usize,
     pub injections: usize,
@@ -103,8 +103,8 @@ fn phase(random: &mut Random, deck: &[&'static Row]) -> Phase {
         let mut at_ms = begins_ms;
         for step in row.steps {
             match step {
-                Step::Pause(pause_ms) => at_ms += (*pause_ms).min(PAUSE_MS_MAX),
-                step if step.is_expectation() || *step == Step::Swept => {
+                ScenarioStep::Pause(pause_ms) => at_ms += (*pause_ms).min(PAUSE_MS_MAX),
+                step if step.is_expectation() || *step == ScenarioStep::Swept => {
                     at_ms += random.between(LOOK_MS.0, LOOK_MS.1);
                 }
                 step => steps.push(Timed {
@@ -154,9 +154,9 @@ pub async fn run(
     }
     let began = Instant::now();
     let end = began + Duration::from_secs(60 * minutes);
-    let mut line = Line {
+    let mut line = SoakResult {
         seed,
-        ..Line::default()
+        ..SoakResult::default()
     };
     let (mut random, mut moment, mut phases) = (Random::new(!seed), None, 0);
     for phase in plan(seed, is_sharded) {
@@ -199,7 +199,7 @@ pub fn stamp(began: Instant) -> String {
     format!("{:9.3} s", began.elapsed().as_secs_f64())
 }
 
-fn tell(number: usize, outcome: &Outcome, began: Instant) {
+fn tell(number: usize, outcome: &PlayResult, began: Instant) {
     println!(
         "{}  phase {number}: gap {} ms, whole after {} ms, {} acknowledged, {} unknown",
         stamp(began),
@@ -212,7 +212,7 @@ fn tell(number: usize, outcome: &Outcome, began: Instant) {
 }
 
 /// The last words of a run.
-pub fn summary(line: &Line) -> String {
+pub fn summary(line: &SoakResult) -> String {
     let verdict = match line.wrong[..] {
         [] => "nothing acknowledged was lost",
         _ => "FAILED",

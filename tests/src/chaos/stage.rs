@@ -17,7 +17,7 @@ use super::{
     bed::{Bed, EVERYTHING, PATIENCE, primary},
     files::MYSQLD_PORT,
     prepared::Prepared,
-    step::{Load, Step, Who},
+    step::{Load, ScenarioStep, Who},
 };
 use crate::bed::{
     network::{self, GRPC_PORT},
@@ -89,36 +89,36 @@ impl<'a> Stage<'a> {
     }
 
     /// Does a step that is no expectation.
-    pub async fn inject(&mut self, step: Step) -> anyhow::Result<()> {
+    pub async fn inject(&mut self, step: ScenarioStep) -> anyhow::Result<()> {
         match step {
-            Step::Cut(from, to) => return self.pairs(from, to, network::cut).await,
-            Step::CutControl(from, to) => {
+            ScenarioStep::Cut(from, to) => return self.pairs(from, to, network::cut).await,
+            ScenarioStep::CutControl(from, to) => {
                 let cut = |from, to| network::cut_port(from, to, GRPC_PORT);
                 return self.pairs(from, to, cut).await;
             }
-            Step::CutData(from, to) => {
+            ScenarioStep::CutData(from, to) => {
                 let cut = |from, to| network::cut_port(from, to, MYSQLD_PORT);
                 return self.pairs(from, to, cut).await;
             }
-            Step::CutAcknowledgements(from, to) => {
+            ScenarioStep::CutAcknowledgements(from, to) => {
                 let cut = |from, to| network::cut_words(from, to, MYSQLD_PORT);
                 return self.pairs(from, to, cut).await;
             }
-            Step::Lose(percent) => return network::lose(percent),
-            Step::HealNetwork => return network::heal(self.bed.hosts.len()),
-            Step::Pause(pause_ms) => {
+            ScenarioStep::Lose(percent) => return network::lose(percent),
+            ScenarioStep::HealNetwork => return network::heal(self.bed.hosts.len()),
+            ScenarioStep::Pause(pause_ms) => {
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 return Ok(());
             }
-            Step::RefuseSchema(text) => {
+            ScenarioStep::RefuseSchema(text) => {
                 let words = ["schema", "apply", "--keyspace", KEYSPACE, "--sql", text];
                 ensure!(self.bed.vtctl(&words).await.is_err(), "it was carried out");
                 return Ok(());
             }
-            Step::BeginBackup => return backups::begin(self.bed).await,
-            Step::Switchover(who) => return self.switch_over(who).await,
-            Step::SwitchoverWhenFit(who) => return self.switchover_when_fit(who).await,
-            Step::BeginSwitchover(who) => {
+            ScenarioStep::BeginBackup => return backups::begin(self.bed).await,
+            ScenarioStep::Switchover(who) => return self.switch_over(who).await,
+            ScenarioStep::SwitchoverWhenFit(who) => return self.switchover_when_fit(who).await,
+            ScenarioStep::BeginSwitchover(who) => {
                 let to = alias(self.host(who).await?);
                 let words = [
                     "replica-set",
@@ -130,15 +130,15 @@ impl<'a> Stage<'a> {
                 ];
                 return self.bed.vtctl(&words).await.map(drop);
             }
-            Step::Repeat(times, steps) => {
+            ScenarioStep::Repeat(times, steps) => {
                 for step in (0..times).flat_map(|_| steps) {
                     Box::pin(self.inject(*step)).await?;
                 }
                 return Ok(());
             }
-            Step::Flap(who, time_ms, times) => {
+            ScenarioStep::Flap(who, time_ms, times) => {
                 for _ in 0..times {
-                    Box::pin(self.inject(Step::Isolate(who))).await?;
+                    Box::pin(self.inject(ScenarioStep::Isolate(who))).await?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
                     network::heal(self.bed.hosts.len())?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
@@ -170,9 +170,9 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    async fn inject_at(&mut self, step: Step, number: usize) -> anyhow::Result<()> {
+    async fn inject_at(&mut self, step: ScenarioStep, number: usize) -> anyhow::Result<()> {
         let host = &mut self.bed.hosts[number];
-        if matches!(step, Step::Fill(_) | Step::Freeze(_)) {
+        if matches!(step, ScenarioStep::Fill(_) | ScenarioStep::Freeze(_)) {
             let disk = host.disk()?;
             // Whoever writes there would hang, or nobody would.
             ensure!(
@@ -181,25 +181,27 @@ impl<'a> Stage<'a> {
             );
         }
         match step {
-            Step::Signal(_, programs, signal) => host.signal(programs, signal),
-            Step::Start(_) => host.start(),
-            Step::Isolate(_) => network::isolate(number, self.bed.hosts.len()),
-            Step::Freeze(_) => host.disk()?.freeze(),
-            Step::Thaw(_) => host.disk()?.thaw(),
-            Step::Fill(_) => host.disk()?.fill(),
-            Step::TurnReadOnly(_) => host.disk()?.turn_read_only(),
-            Step::Break(_) => host.disk()?.forget(),
-            Step::FreezeCoordinator(_) => host.coordinator_disk()?.freeze(),
-            Step::FillCoordinator(_) => host.coordinator_disk()?.fill(),
-            Step::LosePower(_) => self.lose_power(number),
-            Step::Sql(_, statements) => self.sql(number, statements).await.map(drop),
-            Step::Hold(_, statements) => {
+            ScenarioStep::Signal(_, programs, signal) => host.signal(programs, signal),
+            ScenarioStep::Start(_) => host.start(),
+            ScenarioStep::Isolate(_) => network::isolate(number, self.bed.hosts.len()),
+            ScenarioStep::Freeze(_) => host.disk()?.freeze(),
+            ScenarioStep::Thaw(_) => host.disk()?.thaw(),
+            ScenarioStep::Fill(_) => host.disk()?.fill(),
+            ScenarioStep::TurnReadOnly(_) => host.disk()?.turn_read_only(),
+            ScenarioStep::Break(_) => host.disk()?.forget(),
+            ScenarioStep::FreezeCoordinator(_) => host.coordinator_disk()?.freeze(),
+            ScenarioStep::FillCoordinator(_) => host.coordinator_disk()?.fill(),
+            ScenarioStep::LosePower(_) => self.lose_power(number),
+            ScenarioStep::Sql(_, statements) => self.sql(number, statements).await.map(drop),
+            ScenarioStep::Hold(_, statements) => {
                 let session = self.sql(number, statements).await?;
                 self.held.push(session);
                 Ok(())
             }
-            Step::HoldAsClient(_, statements) => self.hold_as_client(number, statements).await,
-            Step::Begin(_, statements) => {
+            ScenarioStep::HoldAsClient(_, statements) => {
+                self.hold_as_client(number, statements).await
+            }
+            ScenarioStep::Begin(_, statements) => {
                 let options = self.bed.files.admin(number);
                 self.tasks.spawn(async move {
                     if let Ok(mut session) = Conn::new(options).await {
@@ -210,19 +212,19 @@ impl<'a> Stage<'a> {
                 });
                 Ok(())
             }
-            Step::BeginAsRoot(_, statement) => {
+            ScenarioStep::BeginAsRoot(_, statement) => {
                 let mut client = self.bed.files.root(number)?;
                 client.args(["--execute", statement]);
                 self.children.push(client.spawn()?);
                 Ok(())
             }
-            Step::Load(_, load) => self.load(number, load),
-            Step::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
-            Step::Prepare(_) => {
+            ScenarioStep::Load(_, load) => self.load(number, load),
+            ScenarioStep::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
+            ScenarioStep::Prepare(_) => {
                 let login = self.bed.files.mysqld(number);
                 self.prepared.insert(Prepared::random()).begin(&login).await
             }
-            Step::CommitPrepared(_) => {
+            ScenarioStep::CommitPrepared(_) => {
                 let prepared = self.prepared.as_mut().context("nothing is prepared")?;
                 prepared.commit(self.bed.files.mysqld(number));
                 Ok(())

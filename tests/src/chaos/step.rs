@@ -41,7 +41,7 @@ pub enum Load {
 
 /// One thing that is done or seen. Times are milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Step {
+pub enum ScenarioStep {
     Signal(Who, &'static [Program], Signal),
     /// What its service manager would start, and nothing else is healed.
     Start(Who),
@@ -99,7 +99,7 @@ pub enum Step {
     BeginBackup,
 
     /// These so many times.
-    Repeat(u32, &'static [Step]),
+    Repeat(u32, &'static [ScenarioStep]),
     Pause(u64),
     /// A time that differs from trial to trial.
     Swept,
@@ -124,7 +124,7 @@ pub enum Step {
     Repaired(u64),
 }
 
-impl Step {
+impl ScenarioStep {
     /// Whether it is only looked at.
     pub fn is_expectation(self) -> bool {
         matches!(

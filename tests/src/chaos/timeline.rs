@@ -18,7 +18,7 @@ pub struct Why {
 #[derive(Debug, Deserialize)]
 struct Change {
     phases: Vec<Phase>,
-    decided: Vec<Step>,
+    decided: Vec<TimelineStep>,
 }
 
 /// A part of it, or of the gap that clients saw.
@@ -29,7 +29,7 @@ pub struct Phase {
 }
 
 #[derive(Debug, Deserialize)]
-struct Step {
+struct TimelineStep {
     /// UTC, RFC 3339.
     time: String,
 }

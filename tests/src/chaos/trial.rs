@@ -26,7 +26,7 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(15);
 
 /// What came of a trial in which nothing was lost.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct TrialResult {
     /// The longest time between two successful writes; None if writes went on only after it was healed.
     pub gap: Option<Duration>,
     /// Where it went; nothing where no other primary was asked for.
@@ -41,7 +41,7 @@ pub struct Outcome {
     pub errors: Vec<String>,
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for TrialResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.gap {
             Some(gap) => write!(f, "gap {} ms", gap.as_millis())?,
@@ -59,7 +59,7 @@ impl fmt::Display for Outcome {
 }
 
 /// Lets it happen once, to a cluster that is whole. An error if something is lost or does not come back.
-pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<Outcome> {
+pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
     let before = bed.wait_until_whole(PATIENCE).await?;
     let host = primary(&before)?;
     bed.lead(fault.leader(host)).await?;
@@ -104,7 +104,7 @@ pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<Outcome> {
         true => bed.why().await?.phases(gap_end),
         false => Vec::new(),
     };
-    Ok(Outcome {
+    Ok(TrialResult {
         gap,
         phases,
         whole,

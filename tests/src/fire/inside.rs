@@ -31,7 +31,7 @@ use super::{
     recorder::Recorder,
     register::Register,
     verdict::{self, CONVERGENCE},
-    watchers::{Seen, WATCHERS, Watcher},
+    watchers::{ReceivedChanges, WATCHERS, Watcher},
 };
 use crate::{bed::network, pki};
 
@@ -89,7 +89,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
 /// Those who write and read, and those who watch.
 struct Crowd {
     clients: JoinSet<()>,
-    watchers: JoinSet<(usize, Seen)>,
+    watchers: JoinSet<(usize, ReceivedChanges)>,
     /// Up to which revision the watchers watch.
     until: Arc<AtomicU64>,
 }

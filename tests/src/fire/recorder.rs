@@ -7,7 +7,7 @@ use std::{
 
 use vt_sim::check::{
     linearizable::{Answer, Call, History, OperationId},
-    revisions::Seen,
+    revisions::TimedAnswer,
 };
 
 /// A history that many clients write at once.
@@ -15,7 +15,7 @@ use vt_sim::check::{
 pub struct Recorder {
     began: Instant,
     history: Mutex<History>,
-    places: Mutex<Vec<Seen>>,
+    places: Mutex<Vec<TimedAnswer>>,
 }
 
 impl Recorder {
@@ -54,7 +54,7 @@ impl Recorder {
         drop(history);
         if let Some(index) = index {
             let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            places.push(Seen {
+            places.push(TimedAnswer {
                 called,
                 answered,
                 index,
@@ -64,7 +64,7 @@ impl Recorder {
     }
 
     /// The places in the log that answers told.
-    pub fn places(&self) -> Vec<Seen> {
+    pub fn places(&self) -> Vec<TimedAnswer> {
         let places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.clone()
     }

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use vt_proto::wire;
 use vt_sim::check::{
     linearizable::{self, Answer, Call, History},
-    revisions::{self, Seen},
+    revisions::{self, TimedAnswer},
 };
 
 use super::{
@@ -104,7 +104,7 @@ pub async fn read_everywhere(register: &Register, recorder: &Recorder) -> anyhow
 }
 
 /// What is wrong with a history.
-pub fn judge(history: &History, places: &[Seen]) -> Vec<String> {
+pub fn judge(history: &History, places: &[TimedAnswer]) -> Vec<String> {
     let mut found = Vec::new();
     found.extend(revisions::check(places).err());
     found.extend(linearizable::check(history).err().map(|it| it.to_string()));

@@ -42,12 +42,12 @@ pub struct Watcher {
     register: Register,
     /// It ends when it has come this far.
     until: Arc<AtomicU64>,
-    seen: Seen,
+    seen: ReceivedChanges,
 }
 
 /// What one was sent.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ReceivedChanges {
     /// Everything up to this revision.
     position: u64,
     records: BTreeMap<String, (u64, Value)>,
@@ -67,12 +67,12 @@ impl Watcher {
             random,
             register,
             until,
-            seen: Seen::default(),
+            seen: ReceivedChanges::default(),
         }
     }
 
     /// What it was sent, and by whom.
-    pub async fn run(mut self) -> (usize, Seen) {
+    pub async fn run(mut self) -> (usize, ReceivedChanges) {
         while self.seen.position < self.until.load(Ordering::Relaxed) {
             self.stay().await;
             tokio::time::sleep(AGAIN).await;
@@ -105,7 +105,7 @@ impl Watcher {
     }
 }
 
-impl Seen {
+impl ReceivedChanges {
     fn take(&mut self, update: RecordsUpdate) {
         if update.revision < self.position {
             let (old, new) = (self.position, update.revision);
@@ -256,7 +256,7 @@ mod tests {
             ),
             ("back", vec![complete, update(5, false, &[])], 1),
         ] {
-            let mut seen = Seen::default();
+            let mut seen = ReceivedChanges::default();
             updates.into_iter().for_each(|update| seen.take(update));
             assert_eq!(seen.judge(&history).len(), wrong, "{what}: {seen:?}");
         }

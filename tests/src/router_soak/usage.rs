@@ -40,7 +40,7 @@ type Look = BTreeMap<(String, &'static str), u64>;
 
 /// One line of the report.
 #[derive(Debug, Serialize)]
-pub struct Line {
+pub struct UsageSample {
     pub whose: String,
     pub what: &'static str,
     /// Medians of the second and of the last quarter of all looks.
@@ -127,7 +127,7 @@ impl<'a> Usage<'a> {
     }
 
     /// What there was, and what was wrong with it: memory that grows, and what is left when everybody has left. Short soaks say neither.
-    pub async fn end(self) -> anyhow::Result<(Vec<Line>, Vec<String>)> {
+    pub async fn end(self) -> anyhow::Result<(Vec<UsageSample>, Vec<String>)> {
         let is_long = self.seen.len() >= LOOKS_MIN;
         let rest = match is_long {
             true => Some(self.rest().await?),
@@ -151,7 +151,7 @@ impl<'a> Usage<'a> {
                     "{what} of {whose}: {before} before, {rest:?} when all had left"
                 ));
             }
-            lines.push(Line {
+            lines.push(UsageSample {
                 whose: whose.clone(),
                 what,
                 early,

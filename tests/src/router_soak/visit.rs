@@ -71,7 +71,7 @@ impl From<Error> for Trouble {
     }
 }
 
-type Outcome = Result<(), Trouble>;
+type VisitResult = Result<(), Trouble>;
 
 /// What a session has and must find again.
 #[derive(Debug, Default)]
@@ -244,7 +244,7 @@ impl Guest {
         }
     }
 
-    async fn act(&mut self) -> Outcome {
+    async fn act(&mut self) -> VisitResult {
         match self.random.between(0, 16) {
             0 => self.read_own_tag().await,
             1 => self.read_several().await,
@@ -279,7 +279,7 @@ impl Guest {
         }
     }
 
-    async fn expect(&mut self, query: &str, expected: Option<u64>) -> Outcome {
+    async fn expect(&mut self, query: &str, expected: Option<u64>) -> VisitResult {
         match self.number(query).await? {
             found if found == expected => Ok(()),
             found => Err(Trouble::Wrong(format!(
@@ -288,13 +288,13 @@ impl Guest {
         }
     }
 
-    async fn read_own_tag(&mut self) -> Outcome {
+    async fn read_own_tag(&mut self) -> VisitResult {
         self.did("read");
         self.expect(&format!("SELECT {}", self.tag), Some(self.tag))
             .await
     }
 
-    async fn read_several(&mut self) -> Outcome {
+    async fn read_several(&mut self) -> VisitResult {
         self.did("read of several results");
         let query = format!("SELECT {0}; SELECT {0} + 1; SELECT {0} + 2", self.tag);
         let mut results = self.conn.query_iter(query).await?;
@@ -307,7 +307,7 @@ impl Guest {
         Ok(())
     }
 
-    async fn execute(&mut self) -> Outcome {
+    async fn execute(&mut self) -> VisitResult {
         self.did("prepared statement");
         let asked = self.tag ^ self.random.between(0, 1 << 40);
         let text = format!("SELECT ?, {}", self.tag);
@@ -321,7 +321,7 @@ impl Guest {
     }
 
     /// One statement, also after its connection was given to others; some are never closed.
-    async fn execute_often(&mut self) -> Outcome {
+    async fn execute_often(&mut self) -> VisitResult {
         self.did("prepared statement, executed often");
         let statement = self
             .conn
@@ -340,7 +340,7 @@ impl Guest {
         Ok(())
     }
 
-    async fn set_variable(&mut self) -> Outcome {
+    async fn set_variable(&mut self) -> VisitResult {
         self.did("user variable set");
         self.conn
             .query_drop(format!("SET @mine = {}", self.tag))
@@ -349,7 +349,7 @@ impl Guest {
         Ok(())
     }
 
-    async fn read_variable(&mut self) -> Outcome {
+    async fn read_variable(&mut self) -> VisitResult {
         self.did("user variable read");
         let found = self.number("SELECT @mine").await?;
         let is_right = match self.own.variable {
@@ -363,7 +363,7 @@ impl Guest {
         }
     }
 
-    async fn make_table(&mut self) -> Outcome {
+    async fn make_table(&mut self) -> VisitResult {
         if self.own.table {
             return Ok(());
         }
@@ -381,7 +381,7 @@ impl Guest {
         Ok(())
     }
 
-    async fn read_table(&mut self) -> Outcome {
+    async fn read_table(&mut self) -> VisitResult {
         self.did("temporary table read");
         let found = self.conn.query::<u64, _>("SELECT tag FROM mine").await;
         match (found, self.own.table) {
@@ -393,7 +393,7 @@ impl Guest {
         }
     }
 
-    async fn set_limit(&mut self) -> Outcome {
+    async fn set_limit(&mut self) -> VisitResult {
         self.did("session variable set");
         let limit = 2_000 + self.tag;
         self.conn
@@ -403,7 +403,7 @@ impl Guest {
         Ok(())
     }
 
-    async fn read_limit(&mut self) -> Outcome {
+    async fn read_limit(&mut self) -> VisitResult {
         self.did("session variable read");
         let expected = self.own.limit.unwrap_or(LIMIT_DEFAULT);
         self.expect("SELECT @@group_concat_max_len", Some(expected))
@@ -420,7 +420,7 @@ impl Guest {
         (mark, insert)
     }
 
-    async fn insert(&mut self) -> Outcome {
+    async fn insert(&mut self) -> VisitResult {
         self.did("write");
         let (mark, insert) = self.new_row();
         let outcome = self.conn.query_drop(insert).await;
@@ -436,7 +436,7 @@ impl Guest {
         .await
     }
 
-    async fn transact(&mut self) -> Outcome {
+    async fn transact(&mut self) -> VisitResult {
         self.did("transaction");
         self.conn.query_drop("BEGIN").await?;
         self.own.in_transaction = true;
@@ -464,7 +464,7 @@ impl Guest {
     }
 
     /// Finds what it has written, and nothing else.
-    async fn find_rows(&mut self, pending: &[u64]) -> Outcome {
+    async fn find_rows(&mut self, pending: &[u64]) -> VisitResult {
         let query = format!("SELECT mark FROM visit WHERE tag = {}", self.tag);
         let found: Vec<u64> = self.conn.query(query).await?;
         match self.written.fault(&found.into_iter().collect(), pending) {
@@ -473,7 +473,7 @@ impl Guest {
         }
     }
 
-    async fn take_lock(&mut self) -> Outcome {
+    async fn take_lock(&mut self) -> VisitResult {
         self.did("lock taken");
         let take = format!("SELECT GET_LOCK('soak{}', {INHERIT_SECONDS})", self.tag);
         self.expect(&take, Some(1)).await?;
@@ -482,7 +482,7 @@ impl Guest {
     }
 
     /// Whoever has left holds no lock.
-    async fn inherit_lock(&mut self) -> Outcome {
+    async fn inherit_lock(&mut self) -> VisitResult {
         let Some(tag) = self.visitors.left().pop_front() else {
             return Ok(());
         };
@@ -493,7 +493,7 @@ impl Guest {
         self.expect(&give, Some(1)).await
     }
 
-    async fn be_warned(&mut self) -> Outcome {
+    async fn be_warned(&mut self) -> VisitResult {
         self.did("warning");
         let value = format!("{}x", self.tag);
         self.expect(
@@ -509,7 +509,7 @@ impl Guest {
         }
     }
 
-    async fn begin_anew(&mut self) -> Outcome {
+    async fn begin_anew(&mut self) -> VisitResult {
         match self.random.chance(50) {
             true => {
                 self.did("session reset");
@@ -531,7 +531,7 @@ impl Guest {
     }
 
     /// A large answer: read at once, slowly, or not to its end.
-    async fn read_much(&mut self) -> Outcome {
+    async fn read_much(&mut self) -> VisitResult {
         self.did("large answer");
         let tag = self.tag;
         let query = format!(

@@ -22,7 +22,7 @@ const VSCHEMA: &str = r#"{"sharded": true, "tables": {"coin": {"type": "referenc
 
 /// What a client sees of one statement.
 #[derive(Debug, PartialEq)]
-struct Outcome {
+struct StatementResult {
     rows: Vec<Vec<Value>>,
     affected_rows: u64,
     has_insert_id: bool,
@@ -221,7 +221,7 @@ async fn play(sharded: &mut Conn, whole: &mut Conn, line: &str) -> anyhow::Resul
     Ok(())
 }
 
-type Outcomes = Result<Vec<Outcome>, mysql_async::ServerError>;
+type Outcomes = Result<Vec<StatementResult>, mysql_async::ServerError>;
 
 async fn outcomes(session: &mut Conn, sql: &str) -> anyhow::Result<Outcomes> {
     if let Some(name) = sql
@@ -251,7 +251,7 @@ async fn outcomes(session: &mut Conn, sql: &str) -> anyhow::Result<Outcomes> {
                 .into_iter()
                 .map(Row::unwrap)
                 .collect();
-            all.push(Outcome {
+            all.push(StatementResult {
                 rows,
                 affected_rows,
                 has_insert_id,

@@ -13,7 +13,7 @@ use vt_tests::cluster::{
     writer::{Ledger, Writers},
 };
 
-use self::clients::{Plain, Reader};
+use self::clients::{Plain, StreamClient};
 use super::{
     ASK_AGAIN, KEYSPACE,
     backups::{ask, back_up, kill_primary, sql},
@@ -52,12 +52,12 @@ pub async fn position(login: &Login) -> anyhow::Result<String> {
 }
 
 /// mysqlbinlog at a router, from now on.
-pub async fn follow(cluster: &LocalCluster) -> anyhow::Result<Reader> {
+pub async fn follow(cluster: &LocalCluster) -> anyhow::Result<StreamClient> {
     let login = user(cluster, "cdc", "read,stream:*").await?;
-    Reader::mysqlbinlog(cluster, &login, &position(&login).await?, "--stop-never")
+    StreamClient::mysqlbinlog(cluster, &login, &position(&login).await?, "--stop-never")
 }
 
-impl Reader {
+impl StreamClient {
     /// Waits for every acknowledged write. Each must come once, and no refused one.
     pub async fn gets(&mut self, ledger: &Ledger) -> anyhow::Result<()> {
         eventually("the reader has every write", async || {
@@ -88,10 +88,10 @@ impl Reader {
 /// Who may not, and what nobody may.
 pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
     let reader = user(cluster, "report", "read:*").await?;
-    let lacks = Reader::mysqlbinlog(cluster, &reader, "", "--stop-never")?;
+    let lacks = StreamClient::mysqlbinlog(cluster, &reader, "", "--stop-never")?;
     lacks.fails_with("lacks the right read,stream").await?;
     let administrator = cluster.routers().await?.remove(0);
-    let by_file = Reader::mysqlbinlog(
+    let by_file = StreamClient::mysqlbinlog(
         cluster,
         &administrator,
         "",
@@ -134,9 +134,9 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             ..login.clone()
         };
         let mut from_replica =
-            Reader::mysqlbinlog(cluster, &at("@replica"), &start, "--stop-never")?;
+            StreamClient::mysqlbinlog(cluster, &at("@replica"), &start, "--stop-never")?;
         let mut plain = Plain::follow(&at(""), &start).await?;
-        let _stuck = Reader::stuck(&user(cluster, "stuck", "read,stream:*").await?, &start)?;
+        let _stuck = StreamClient::stuck(&user(cluster, "stuck", "read,stream:*").await?, &start)?;
         let writing = writers(cluster).await?;
         writing.slow_down();
         sql(
@@ -159,7 +159,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
         more_writes(&writing).await?;
         purge(cluster).await?;
         plain.run("START REPLICA").await?;
-        let mut late = Reader::mysqlbinlog(cluster, &login, &start, "--stop-never")?;
+        let mut late = StreamClient::mysqlbinlog(cluster, &login, &start, "--stop-never")?;
         more_writes(&writing).await?;
         let ledger = writing.finish().await;
         for reader in [&mut live, &mut from_replica, &mut late] {
@@ -177,7 +177,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
         })
         .await?;
         let ahead = position(&login).await?.replace(":1-", ":1-9");
-        let ahead = Reader::mysqlbinlog(cluster, &login, &ahead, "--stop-never")?;
+        let ahead = StreamClient::mysqlbinlog(cluster, &login, &ahead, "--stop-never")?;
         ahead.fails_with("lacks transactions that you have").await?;
         ask(
             cluster,
@@ -202,7 +202,7 @@ async fn debezium_takes_its_snapshot_and_follows_through_a_failover() -> anyhow:
         let login = user(cluster, "cdc", &format!("read,stream:{KEYSPACE}")).await?;
         // Without a lock, a snapshot under writes repeats some rows in the stream.
         let before = writers(cluster).await?.finish().await;
-        let mut debezium = Reader::debezium(cluster, &login, KEYSPACE)?;
+        let mut debezium = StreamClient::debezium(cluster, &login, KEYSPACE)?;
         debezium.gets(&before).await?;
         let writing = writers(cluster).await?;
         writing.slow_down();
@@ -242,7 +242,8 @@ async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()>
             .vtctl_within(&["local", "up", "--replica-sets", "2"], 4 * PATIENCE)
             .await?;
 
-        let mut debezium = Reader::debezium(cluster, &login, &format!("{KEYSPACE}@keyspace"))?;
+        let mut debezium =
+            StreamClient::debezium(cluster, &login, &format!("{KEYSPACE}@keyspace"))?;
         debezium.gets(&before).await?;
         let writing = writers(cluster).await?;
         writing.slow_down();
@@ -299,7 +300,7 @@ async fn write_with_xa(cluster: &LocalCluster, ledger: &mut Ledger) -> anyhow::R
 /// With both replicas stopped, a write is in the primary's binary log and waits there.
 async fn nothing_comes_before_it_is_acknowledged(
     cluster: &LocalCluster,
-    reader: &mut Reader,
+    reader: &mut StreamClient,
 ) -> anyhow::Result<()> {
     let overview = cluster.heal().await?;
     let (alias, _) = primary(&overview);

@@ -38,7 +38,7 @@ const REQUEST_LENGTH_MAX: usize = 4 << 20;
 const LOGINS_AT_ONCE: usize = 8;
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 
-pub struct Door {
+pub struct ReplicaLogin {
     listener: TcpListener,
     port: u16,
     version: String,
@@ -52,7 +52,7 @@ pub struct Replica {
     sequence: u8,
 }
 
-impl Door {
+impl ReplicaLogin {
     pub async fn open(version: &str) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         Ok(Self {
@@ -230,7 +230,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_drawn_password_opens_the_door() {
-        let door = Door::open("8.4.2").await.unwrap();
+        let door = ReplicaLogin::open("8.4.2").await.unwrap();
         let (port, password) = (door.port, door.password.clone());
         tokio::spawn(door.admit());
         let _silent = TcpStream::connect((Ipv4Addr::LOCALHOST, port))

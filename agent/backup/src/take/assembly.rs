@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use tokio::sync::mpsc::{Receiver, Sender};
-use vt_store::{Manifest, Map, MappedFile, Object, Packer, Place};
+use vt_store::{Manifest, Map, MappedFile, Object, Packer, PageSlot};
 use vt_wire::{
     Malformed,
     clone::{Extent, File, Stage},
@@ -40,7 +40,7 @@ pub enum Piece {
 #[derive(Default)]
 struct Copied {
     file: File,
-    places: Vec<Place>,
+    places: Vec<PageSlot>,
     /// A page that was read while it was written is sent again, so these count only at the end.
     bad_pages: BTreeSet<u64>,
 }
@@ -174,12 +174,13 @@ impl Assembly {
         let first = u32::try_from(offset / size as u64)
             .map_err(|_| Malformed("page number out of range"))? as usize;
         let places = self.packer.add(bytes, size);
-        copied
-            .places
-            .resize(copied.places.len().max(first + places.len()), Place::ZEROS);
+        copied.places.resize(
+            copied.places.len().max(first + places.len()),
+            PageSlot::ZEROS,
+        );
         for ((number, page), place) in (first..).zip(bytes.chunks(size)).zip(places) {
             copied.places[number] = place;
-            if self.checks_pages && is_space && place != Place::ZEROS && !form.is_intact(page) {
+            if self.checks_pages && is_space && place != PageSlot::ZEROS && !form.is_intact(page) {
                 copied.bad_pages.insert(number as u64);
             } else {
                 copied.bad_pages.remove(&(number as u64));

@@ -10,7 +10,7 @@
 
 use vt_proto::desired::{Candidacy, Desired, Goal};
 
-use super::{Step, View, answering, replica};
+use super::{NextStep, View, answering, replica};
 use crate::{
     action::Action,
     claims,
@@ -30,7 +30,7 @@ pub fn alone(
     memory: &Memory,
     kept: &Desired,
     now_ms: u64,
-) -> Step {
+) -> NextStep {
     assert!(
         kept.epoch == persisted.promised && kept.generation == persisted.generation,
         "an outdated saved desired state must not be used"
@@ -46,7 +46,7 @@ pub fn alone(
         now_ms,
     };
     if view.goal_age_ms() < PATIENCE_MS {
-        return Step::rest();
+        return NextStep::rest();
     }
     match &kept.goal {
         Goal::Primary { .. } => stay_primary(&view),
@@ -70,16 +70,16 @@ pub fn alone(
         | Goal::Demote { .. }
         | Goal::Revoke
         | Goal::Fence
-        | Goal::Reveal { .. } => Step::blocked(
+        | Goal::Reveal { .. } => NextStep::blocked(
             "the last desired state was a transitional one; mysqld is left unchanged until a coordinator sends the next",
         ),
     }
 }
 
 /// Open since before, it goes on. Whoever was open in an epoch that is over gets no acknowledgement any more.
-fn stay_primary(view: &View<'_>) -> Step {
+fn stay_primary(view: &View<'_>) -> NextStep {
     if view.observed.is_down() {
-        return Step::blocked(
+        return NextStep::blocked(
             "the primary's mysqld has exited; only a coordinator can decide whether it may accept writes again: start the coordinators",
         );
     }
@@ -87,33 +87,35 @@ fn stay_primary(view: &View<'_>) -> Step {
         return answering(view);
     }
     match claims::serving(view.observed, view.persisted, view.memory) {
-        Some(_) => Step::rest(),
-        None => Step::blocked(
+        Some(_) => NextStep::rest(),
+        None => NextStep::blocked(
             "this tablet is primary but does not accept writes; only a coordinator can allow that: start the coordinators",
         ),
     }
 }
 
-fn stay_replica(view: &View<'_>, order: &replica::Order<'_>) -> Step {
+fn stay_replica(view: &View<'_>, order: &replica::Order<'_>) -> NextStep {
     if view.persisted.primaryship.is_some() {
-        return Step::blocked(
+        return NextStep::blocked(
             "this tablet was primary and may have transactions that no replica acknowledged; checking that needs a coordinator",
         );
     }
     if view.observed.process == Process::Absent {
-        return Step::blocked("the data directory is missing; recreating it needs a coordinator");
+        return NextStep::blocked(
+            "the data directory is missing; recreating it needs a coordinator",
+        );
     }
     if let Some(channel) = view.observed.channel()
         && channel.source != *order.source
     {
-        return Step::blocked(format!(
+        return NextStep::blocked(format!(
             "the replication source is {}:{}, but the last desired state has {}:{}; it is left unchanged until a coordinator answers",
             channel.source.host, channel.source.port, order.source.host, order.source.port
         ));
     }
     let step = replica::step(view, order);
     match &step.action {
-        Some(action) if !is_harmless(action) => Step::blocked(format!(
+        Some(action) if !is_harmless(action) => NextStep::blocked(format!(
             "the action {} waits for a coordinator",
             action.name()
         )),

@@ -1,7 +1,7 @@
 //! The `Demote` goal, in a switchover: remain the recorded primary, let transactions finish, and become read-only. It
 //! never kills mysqld, and never accepts writes again without a new desired state.
 
-use super::{Step, View, answering};
+use super::{NextStep, View, answering};
 use crate::{
     action::{Action, Work},
     claims,
@@ -12,33 +12,33 @@ const HOLDERS_GRACE_MS: u64 = 1_000;
 /// DDL that has been running for so long is not waited for: writes would be held in vain.
 const LONG_DDL_S: u64 = 2;
 
-pub(super) fn step(view: &View<'_>, grace_ms: u64) -> Step {
+pub(super) fn step(view: &View<'_>, grace_ms: u64) -> NextStep {
     if view.observed.is_down() {
-        return Step::blocked("mysqld has exited; the demotion cannot be finished");
+        return NextStep::blocked("mysqld has exited; the demotion cannot be finished");
     }
     let Some(server) = &view.observed.server else {
         return answering(view);
     };
     if claims::is_closed(view.observed) {
-        return Step::rest();
+        return NextStep::rest();
     }
     // What is closed in the middle of one is done by half, and the server would wait for its statement first.
     if matches!(view.memory.work, Some(Work::SchemaChange(_))) {
-        return Step::blocked("a schema change is running; switch over when it has finished");
+        return NextStep::blocked("a schema change is running; switch over when it has finished");
     }
     let may_wait = view.goal_age_ms() < HOLDERS_GRACE_MS;
     match server.holders.ddl_age_s {
-        Some(age_s) if may_wait && age_s < LONG_DDL_S => return Step::rest(),
+        Some(age_s) if may_wait && age_s < LONG_DDL_S => return NextStep::rest(),
         Some(_) => {
-            return Step::blocked(
+            return NextStep::blocked(
                 "a client's ALTER TABLE or other DDL is running; switch over when it has finished, or find it with `vtctl session list` and kill it",
             );
         }
-        None if may_wait && server.holders.user_locks > 0 => return Step::rest(),
+        None if may_wait && server.holders.user_locks > 0 => return NextStep::rest(),
         None => {}
     }
     if server.app_transactions > 0 && view.goal_age_ms() < grace_ms {
-        return Step::rest();
+        return NextStep::rest();
     }
     // It waits for commits. Behind one whose acknowledgement does not come it fails in time and takes no effect: this stays primary.
     view.attempt(Action::CloseForDemotion)

@@ -3,12 +3,12 @@
 
 use vt_proto::{desired::Goal, epoch::Incarnation, report::ThreadState};
 
-use super::{Step, View, answering, keep_applying, start};
+use super::{NextStep, View, answering, keep_applying, start};
 use crate::{action::Action, claims, observed::Process};
 
 /// A kill needs no disk, and it is no more than a crash at any time: where the disk is bad, or the promise or the marker could not be
 /// written, mysqld ends before they are. Nobody but this agent starts it again, and this agent wants it fenced.
-pub(super) fn kill_first(view: &View<'_>, goal: &Goal, promise: &Action) -> Option<Step> {
+pub(super) fn kill_first(view: &View<'_>, goal: &Goal, promise: &Action) -> Option<NextStep> {
     let marker = Action::WriteFenceMarker { epoch: view.epoch };
     let is_unwritten = view.memory.failures_of(promise) > 0 || view.memory.failures_of(&marker) > 0;
     // After a kill that failed, its own pause counts.
@@ -18,20 +18,20 @@ pub(super) fn kill_first(view: &View<'_>, goal: &Goal, promise: &Action) -> Opti
     (*goal == Goal::Fence && is_up && needed).then(|| view.attempt(Action::KillMysqld))
 }
 
-pub(super) fn step(view: &View<'_>) -> Step {
+pub(super) fn step(view: &View<'_>) -> NextStep {
     if view.observed.fence_marker != Some(view.epoch) {
         return view.attempt(Action::WriteFenceMarker { epoch: view.epoch });
     }
     match &view.observed.process {
         Process::Up => close(view),
         // Down behind the marker: fenced. It stays down until its tail can be judged.
-        Process::Absent | Process::Down { .. } | Process::Held { .. } => Step::rest(),
+        Process::Absent | Process::Down { .. } | Process::Held { .. } => NextStep::rest(),
     }
 }
 
 /// Fenced, but started once more after this very life, because nobody else's data tell every acknowledged write. It starts
 /// closed and without replication; the promise on disk keeps it from serving, the marker returns while it runs.
-pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> Step {
+pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> NextStep {
     let ended = matches!(view.observed.process, Process::Down { .. });
     if !ended && view.observed.server.is_none() && view.observed.unresponsive_ms.is_none() {
         return answering(view);
@@ -46,7 +46,7 @@ pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> Step {
 }
 
 /// Close it with short limits; where one is missed or a commit waits, kill.
-fn close(view: &View<'_>) -> Step {
+fn close(view: &View<'_>) -> NextStep {
     let Some(server) = &view.observed.server else {
         return view.attempt(Action::KillMysqld);
     };
@@ -55,7 +55,7 @@ fn close(view: &View<'_>) -> Step {
         let channel = server.channel.as_ref();
         return match channel.is_some_and(|channel| channel.io != ThreadState::Off) {
             true => view.attempt(Action::StopIoThread),
-            false => keep_applying(view, server).unwrap_or_else(Step::rest),
+            false => keep_applying(view, server).unwrap_or_else(NextStep::rest),
         };
     }
     let late = [Action::CutSessions, Action::CloseServer]
@@ -68,7 +68,7 @@ fn close(view: &View<'_>) -> Step {
         return view.attempt(Action::KillMysqld);
     }
     if !server.offline_mode {
-        return Step::act(Action::CutSessions);
+        return NextStep::act(Action::CutSessions);
     }
-    Step::act(Action::CloseServer)
+    NextStep::act(Action::CloseServer)
 }

@@ -7,7 +7,7 @@ use vt_proto::{
     report::ThreadState,
 };
 
-use super::{Step, View, keep_applying, running, settle_accounts, settle_users};
+use super::{NextStep, View, keep_applying, running, settle_accounts, settle_users};
 use crate::{
     action::Action,
     observed::{Channel, Observed, Server},
@@ -29,10 +29,10 @@ pub(super) fn order(desired: &Desired) -> Option<&Follow> {
     follow.filter(|it| desired.goal == Goal::Standby && !it.is_loading())
 }
 
-pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
+pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     // No tail is cut: all that it wrote is compared with the others' data when the set forms.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
-        return Step::record(Record::PrimaryshipOver);
+        return NextStep::record(Record::PrimaryshipOver);
     }
     let server = match running(view) {
         Ok(server) => server,
@@ -49,17 +49,17 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
     let has_data = server.executed.contains(&follow.base);
     // The first primary may have to be replaced at once, which needs tablets that have forgotten nothing.
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
-        return Step::record(Record::NothingAcknowledged);
+        return NextStep::record(Record::NothingAcknowledged);
     }
     let Some(channel) = channel.filter(|_| has_data) else {
         let has_begun = !server.executed.of_server(&follow.id).is_empty();
         return match &follow.dump {
             None if !has_data => copy(view, follow),
-            Some(_) if !has_data => Step::blocked(format!(
+            Some(_) if !has_data => NextStep::blocked(format!(
                 "this tablet does not have the imported dump: {JOIN_LATER}"
             )),
             // From the dump's position it would apply transactions twice.
-            Some(Position::File { .. }) if has_begun => Step::blocked(format!(
+            Some(Position::File { .. }) if has_begun => NextStep::blocked(format!(
                 "this tablet has lost its position in the old server's binary log: {JOIN_LATER}"
             )),
             _ => start(),
@@ -70,17 +70,17 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> Step {
     match trouble(channel) {
         None if has_stopped => start(),
         Some(_) if has_stopped && view.goal_age_ms() % RETRY_MS < RETRY_WINDOW_MS => start(),
-        Some(why) => Step::blocked(why),
+        Some(why) => NextStep::blocked(why),
         None => settle_accounts(view)
             .or_else(|| settle_users(view))
-            .unwrap_or_else(Step::rest),
+            .unwrap_or_else(NextStep::rest),
     }
 }
 
 /// A copy that fails late ends mysqld, and has cost the old server a reading of all its data. A refusal costs nothing, and ends no life.
-fn copy(view: &View<'_>, follow: &Follow) -> Step {
+fn copy(view: &View<'_>, follow: &Follow) -> NextStep {
     match &view.memory.old_copies_failed {
-        Some((COPIES_MAX.., _, error)) => Step::blocked(format!(
+        Some((COPIES_MAX.., _, error)) => NextStep::blocked(format!(
             "{COPIES_MAX} copies of the old server have failed: {error}; fix the cause, then run `vtctl replica-set create` again"
         )),
         _ => view.attempt(Action::CloneOldServer(Box::new(follow.clone()))),
@@ -90,7 +90,7 @@ fn copy(view: &View<'_>, follow: &Follow) -> Step {
 const JOIN_LATER: &str = "stop its agent, remove it with `vtctl tablet delete`, and start it again once the replica set is open";
 
 /// Closed, and without what a primaryship left behind.
-pub(super) fn close(view: &View<'_>, server: &Server) -> Option<Step> {
+pub(super) fn close(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let closing = Action::CloseServer;
     // Nobody acknowledges any more, and no waiting commit may get an OK.
     if server.wait_sessions > 0 || view.memory.failures_of(&closing) > 0 {
@@ -116,14 +116,15 @@ pub(super) fn close(view: &View<'_>, server: &Server) -> Option<Step> {
 }
 
 /// What it acknowledged to its last primary is applied first.
-fn drop_channel(view: &View<'_>, server: &Server, channel: &Channel) -> Step {
+fn drop_channel(view: &View<'_>, server: &Server, channel: &Channel) -> NextStep {
     if channel.io != ThreadState::Off {
         return view.attempt(Action::StopIoThread);
     }
     if channel.foreign.is_some() || server.executed.contains(&server.received) {
         return view.attempt(Action::ResetReplication);
     }
-    keep_applying(view, server).unwrap_or_else(|| Step::blocked("the relay log is being applied"))
+    keep_applying(view, server)
+        .unwrap_or_else(|| NextStep::blocked("the relay log is being applied"))
 }
 
 fn trouble(channel: &Channel) -> Option<String> {
@@ -138,13 +139,13 @@ fn trouble(channel: &Channel) -> Option<String> {
 }
 
 /// A channel to an old server goes before the tablet does anything else.
-pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<Step> {
+pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<NextStep> {
     let foreign = view.observed.channel()?.foreign.as_ref()?;
     // It missed the opening. Tablets number the transactions of a server without GTIDs in an order of their own, so its numbers
     // do not say what it lacks.
     let is_late = foreign.applied.is_some() && matches!(goal, Goal::Replica { .. });
     if is_late && view.persisted.clone_reason.is_none() {
-        return Some(Step::record(Record::CloneNeeded {
+        return Some(NextStep::record(Record::CloneNeeded {
             reason: "this tablet was offline when its replica set stopped following the old server"
                 .to_owned(),
         }));
@@ -156,7 +157,7 @@ pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<Step> {
 pub(crate) fn progress(
     observed: &Observed,
     desired: Option<&Desired>,
-    step: &Step,
+    step: &NextStep,
 ) -> Option<Followed> {
     let waits = |why: &str| Some(Followed::Waits(why.to_owned()));
     let foreign = observed.channel().and_then(|it| it.foreign.as_ref());

@@ -4,7 +4,8 @@
 use vt_proto::{desired::SchemaTask, epoch::Incarnation, gtid::GtidSet, report::ThreadState};
 
 use super::{
-    Step, View, answering, keep_applying, settle_accounts, settle_users, start, unsettled_accounts,
+    NextStep, View, answering, keep_applying, settle_accounts, settle_users, start,
+    unsettled_accounts,
 };
 use crate::{
     action::{Action, Work},
@@ -26,14 +27,14 @@ pub(super) struct Order<'a> {
     pub(super) locked_out: &'a [String],
 }
 
-pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
+pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     let server = match &view.observed.process {
         Process::Absent => {
-            return Step::blocked(
+            return NextStep::blocked(
                 "this tablet was chosen as primary but has no data directory; the coordinator must choose another",
             );
         }
-        Process::Held { why } => return Step::blocked(why.clone()),
+        Process::Held { why } => return NextStep::blocked(why.clone()),
         Process::Down { .. } => return restart(view, order),
         // What waits for acknowledgements keeps somebody from a copy who would acknowledge, and ends in no other way.
         Process::Up if order.restart_after == Some(view.observed.incarnation) => {
@@ -53,9 +54,9 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
 }
 
 /// An exit is conclusive for the coordinator, so that only its word for this very life starts mysqld again.
-fn restart(view: &View<'_>, order: &Order<'_>) -> Step {
+fn restart(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if order.restart_after != Some(view.observed.incarnation) {
-        return Step::blocked(
+        return NextStep::blocked(
             "mysqld has exited; the coordinator will either restart it or fail over to another tablet",
         );
     }
@@ -77,7 +78,7 @@ fn open(
     order: &Order<'_>,
     server: &Server,
     primaryship: Option<&Primaryship>,
-) -> Step {
+) -> NextStep {
     if must_rotate(view, server) {
         return work(
             view,
@@ -127,7 +128,7 @@ fn open(
     }
     // Who was started in place may have lost its ackers for good. A row that waits for them would keep it from being copied.
     if order.restart_after.is_some() && server.ackers < order.acks {
-        return Step::blocked(format!(
+        return NextStep::blocked(format!(
             "the new epoch's first write needs more semi-sync replicas: {} connected, {} required",
             server.ackers, order.acks
         ));
@@ -154,10 +155,10 @@ fn must_rotate(view: &View<'_>, server: &Server) -> bool {
 
 /// Apply everything: what was acknowledged in the epochs before, and what else has arrived. The channel stays, its IO thread
 /// off, until the tablet is open: forgetting it takes a while, and writers wait.
-fn drain(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+fn drain(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let Some(channel) = &server.channel else {
         return (!server.executed.contains(order.start_gtid))
-            .then(|| Step::blocked(missing(order, &server.executed)));
+            .then(|| NextStep::blocked(missing(order, &server.executed)));
     };
     if channel.io != ThreadState::Off {
         return Some(view.attempt(Action::StopIoThread));
@@ -170,9 +171,9 @@ fn drain(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
         return Some(step);
     }
     if !server.received.contains(order.start_gtid) {
-        return Some(Step::blocked(missing(order, &server.received)));
+        return Some(NextStep::blocked(missing(order, &server.received)));
     }
-    Some(Step::blocked("the relay log is being applied"))
+    Some(NextStep::blocked("the relay log is being applied"))
 }
 
 fn missing(order: &Order<'_>, have: &GtidSet) -> String {
@@ -187,7 +188,7 @@ fn keep_open(
     order: &Order<'_>,
     server: &Server,
     primaryship: &Primaryship,
-) -> Step {
+) -> NextStep {
     if !server.source_semi_sync || server.wait_for_replica_count != order.acks {
         return view.attempt(Action::EnableSourceSemiSync { acks: order.acks });
     }
@@ -225,7 +226,7 @@ fn keep_open(
         return step;
     }
     let Some(schemas) = &server.schemas else {
-        return Step::rest();
+        return NextStep::rest();
     };
     let absent = order
         .schemas
@@ -241,12 +242,12 @@ fn keep_open(
     });
     match next {
         Some(task) => work(view, Work::SchemaChange(task.clone())),
-        None => Step::rest(),
+        None => NextStep::rest(),
     }
 }
 
 /// Writes the row that the coordinator asks for. Beside other work: a long schema change must not keep a lost acker among the ackers.
-fn confirm(view: &View<'_>, order: &Order<'_>) -> Option<Step> {
+fn confirm(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     let is_done = view.memory.confirmed == Some(view.generation);
     if !order.confirm || is_done || view.memory.confirming.is_some() {
         return None;
@@ -263,7 +264,7 @@ fn confirm(view: &View<'_>, order: &Order<'_>) -> Option<Step> {
 
 /// Commits wait although an acker is connected. It may have received them before it acknowledged, or over a connection that has
 /// broken, and then it never says so; a later row that it does acknowledge releases them. The row waits for that like any other.
-fn push(view: &View<'_>, server: &Server) -> Option<Step> {
+fn push(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let (incarnation, acker) = (view.observed.incarnation, server.newest_acker?);
     let due = view.memory.push_is_due(incarnation, acker, view.now_ms);
     due.then(|| {
@@ -277,7 +278,7 @@ fn push(view: &View<'_>, server: &Server) -> Option<Step> {
 
 /// After the others' accounts, so that nothing that is ordered later opens what is locked here. An epoch that opens on this server again
 /// finds its locks as they were. While it fails, all else goes on.
-fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<Step> {
+fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     let known = view.memory.locked_out.as_ref();
     let is_done = known.is_some_and(|(life, accounts)| {
         *life == view.observed.incarnation && *accounts == order.locked_out
@@ -293,20 +294,20 @@ fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<Step> {
 }
 
 /// Starts work unless some is under way or it failed a moment ago.
-fn work(view: &View<'_>, work: Work) -> Step {
+fn work(view: &View<'_>, work: Work) -> NextStep {
     if let Some(current) = &view.memory.work {
         return match current {
-            Work::TermRow { .. } => Step::blocked(
+            Work::TermRow { .. } => NextStep::blocked(
                 "the new epoch's first write is waiting for semi-sync acknowledgements",
             ),
-            _ => Step::rest(),
+            _ => NextStep::rest(),
         };
     }
     if let Some((failed, error, at_ms)) = &view.memory.work_failure
         && *failed == work
         && view.now_ms.saturating_sub(*at_ms) < WORK_RETRY_MS
     {
-        return Step::blocked(error.clone());
+        return NextStep::blocked(error.clone());
     }
     view.attempt(Action::StartWork(work))
 }

@@ -9,7 +9,7 @@ use vt_proto::{
 };
 
 use super::{
-    Step, View, acks, doubt_data, keep_applying, kept, kept_since, running, settle_accounts,
+    NextStep, View, acks, doubt_data, keep_applying, kept, kept_since, running, settle_accounts,
     settle_users, vouch,
 };
 use crate::{
@@ -41,18 +41,18 @@ pub(super) struct Order<'a> {
     pub(super) candidacy: Candidacy,
 }
 
-pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
+pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if let Some(step) = doubt_data(view) {
         return step;
     }
     // Cutting a tail, starting and copying need the disk.
     if view.observed.is_down() && view.observed.has_bad_disk() {
-        return Step::blocked(
+        return NextStep::blocked(
             "mysqld's disk is full, stalled or failing: free up space or check the device; the agent will then start mysqld",
         );
     }
     if lets_others_go_first(view, order) {
-        return Step::rest();
+        return NextStep::rest();
     }
     if let Some(primaryship) = &view.persisted.primaryship
         && let Some(step) = end_primaryship(view, order, primaryship)
@@ -99,7 +99,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> Step {
     }
     let step = remember(view, order, server);
     match &view.persisted.clone_reason {
-        Some(reason) if step == Step::rest() => Step::blocked(format!(
+        Some(reason) if step == NextStep::rest() => NextStep::blocked(format!(
             "{reason}; its data will be replaced by a copy once another tablet has taken over as acker"
         )),
         _ => step,
@@ -119,9 +119,13 @@ fn lets_others_go_first(view: &View<'_>, order: &Order<'_>) -> bool {
 }
 
 /// A former primary: down, it may hold a tail that a start would commit; running, it may hold one that is committed.
-fn end_primaryship(view: &View<'_>, order: &Order<'_>, primaryship: &Primaryship) -> Option<Step> {
+fn end_primaryship(
+    view: &View<'_>,
+    order: &Order<'_>,
+    primaryship: &Primaryship,
+) -> Option<NextStep> {
     if primaryship.epoch >= view.epoch {
-        return Some(Step::blocked(format!(
+        return Some(NextStep::blocked(format!(
             "this tablet is recorded as primary of epoch {}, but is told to be a replica in that epoch",
             primaryship.epoch
         )));
@@ -130,7 +134,7 @@ fn end_primaryship(view: &View<'_>, order: &Order<'_>, primaryship: &Primaryship
         return None;
     }
     let Some(kept) = kept_since(order.history, primaryship.epoch) else {
-        return Some(Step::record(Record::CloneNeeded {
+        return Some(NextStep::record(Record::CloneNeeded {
             reason: format!(
                 "there is no longer a record of which transactions of epoch {} were kept",
                 primaryship.epoch
@@ -148,7 +152,7 @@ fn end_primaryship(view: &View<'_>, order: &Order<'_>, primaryship: &Primaryship
     }
 }
 
-fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Option<Step> {
+fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Option<NextStep> {
     let Some(server) = &view.observed.server else {
         let hung = view.observed.unresponsive_ms.is_some();
         return hung.then(|| view.attempt(Action::KillMysqld));
@@ -158,7 +162,7 @@ fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Op
         return Some(view.attempt(Action::KillMysqld));
     }
     if !server.super_read_only {
-        return Some(Step::act(closing));
+        return Some(NextStep::act(closing));
     }
     let tail = server
         .executed
@@ -168,10 +172,10 @@ fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Op
         if view.observed.role_marker {
             return Some(view.attempt(Action::RemoveRoleMarker));
         }
-        return Some(Step::record(Record::PrimaryshipOver));
+        return Some(NextStep::record(Record::PrimaryshipOver));
     }
     if primaryship.tail_cut {
-        return Some(Step::record(Record::CloneNeeded {
+        return Some(NextStep::record(Record::CloneNeeded {
             reason: format!(
                 "it committed transactions beyond the end of epoch {}: {tail}",
                 primaryship.epoch
@@ -182,7 +186,7 @@ fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Op
 }
 
 /// Closed, and without what a fence left behind.
-fn settle(view: &View<'_>, server: &Server) -> Option<Step> {
+fn settle(view: &View<'_>, server: &Server) -> Option<NextStep> {
     if !server.super_read_only {
         return Some(view.attempt(Action::CloseServer));
     }
@@ -227,7 +231,7 @@ fn unkept(order: &Order<'_>, server: &Server, primary: &str) -> GtidSet {
 
 /// Once applied they cannot be undone, and a tablet that has them differs from all others. Written down, because the thread by which
 /// they are recognised is stopped for the copy.
-fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let is_on = |channel: &Channel| channel.io == ThreadState::On;
     if view.persisted.clone_reason.is_some() || !server.channel.as_ref().is_some_and(is_on) {
         return None;
@@ -238,27 +242,27 @@ fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<St
     }
     let unkept = unkept(order, server, reached(order, server)?);
     (!unkept.is_empty()).then(|| {
-        Step::record(Record::CloneNeeded {
+        NextStep::record(Record::CloneNeeded {
             reason: format!("it received transactions of an earlier epoch that the primary does not have: {unkept}"),
         })
     })
 }
 
 /// It has what it cannot apply. Where it acknowledges, that may be what nobody else received: the copy comes when it does so no more.
-fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let is_known = view.persisted.clone_reason.is_some();
     if is_known || order.acker || !view.memory.copy_is_due(view.now_ms) {
         return None;
     }
     let (code, text) = server.channel.as_ref()?.sql_error.as_ref()?;
-    Some(Step::record(Record::CloneNeeded {
+    Some(NextStep::record(Record::CloneNeeded {
         reason: format!("it cannot apply its relay log: {text} (error {code})"),
     }))
 }
 
 /// A power failure can damage the relay logs of all ackers at once, and the last acker is never cloned. What follows the
 /// damage can never be applied, so it is fetched again while the source is there.
-fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let channel = server.channel.as_ref()?;
     let (code, _) = channel.sql_error.as_ref()?;
     let has_source = channel.io == ThreadState::On && reached(order, server).is_some();
@@ -269,7 +273,7 @@ fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) ->
     Some(
         match view.persisted.replaced && view.memory.at_risk.is_none() {
             true => view.attempt(Action::ResetReplication),
-            false => Step::record(Record::InDoubt),
+            false => NextStep::record(Record::InDoubt),
         },
     )
 }
@@ -305,7 +309,7 @@ fn refusal(view: &View<'_>, server: &Server, patience_ms: u64) -> Option<String>
 }
 
 /// Replaces the data. The shell refuses where the donor lacks anything but the errant transactions.
-fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> Step {
+fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> NextStep {
     if server
         .channel
         .as_ref()
@@ -315,12 +319,12 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> St
     }
     // From here on it answers for nothing, and nothing but a copy makes it a replica again.
     if view.persisted.clone_reason.is_none() || !view.persisted.replaced {
-        return Step::record(Record::CloneBegins {
+        return NextStep::record(Record::CloneBegins {
             reason: reason.to_owned(),
         });
     }
     if let Some(error) = view.memory.clone_pause(view.now_ms) {
-        return Step::blocked(format!("{reason}; the last copy failed: {error}"));
+        return NextStep::blocked(format!("{reason}; the last copy failed: {error}"));
     }
     let mut may_lose = own_errant(view, order, server);
     // Whoever waits for a copy connects to no primary of a later epoch: nothing of it is here, and everything beyond its start is lost.
@@ -342,7 +346,7 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> St
 }
 
 /// The channel: to the right source, acknowledging as desired, running.
-fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> {
+fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let Some(channel) = &server.channel else {
         return Some(view.attempt(Action::ConfigureChannel {
             source: order.source.clone(),
@@ -380,7 +384,7 @@ fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Step> 
 /// Host, port and account only, with the SQL thread running: else the CHANGE throws away what is received and not yet applied. The thread may stop
 /// on an error at this very moment; so what it acknowledged counts as forgotten until it is seen to be still there. Where it has
 /// stopped, only other data help, and the source has all of it.
-fn repoint(view: &View<'_>, order: &Order<'_>, server: &Server, channel: &Channel) -> Step {
+fn repoint(view: &View<'_>, order: &Order<'_>, server: &Server, channel: &Channel) -> NextStep {
     if channel.io != ThreadState::Off {
         return view.attempt(Action::StopIoThread);
     }
@@ -394,7 +398,7 @@ fn repoint(view: &View<'_>, order: &Order<'_>, server: &Server, channel: &Channe
     let (boot_id, uuid) = (&view.observed.boot_id, &server.server_uuid);
     let is_intact = !view.persisted.is_amnesiac(boot_id, Some(uuid));
     if has_unapplied && view.persisted.acking.is_some() && is_intact {
-        return Step::record(Record::RelayLogAtRisk {
+        return NextStep::record(Record::RelayLogAtRisk {
             received: server.received.clone(),
         });
     }
@@ -403,10 +407,10 @@ fn repoint(view: &View<'_>, order: &Order<'_>, server: &Server, channel: &Channe
     })
 }
 
-fn start_io(view: &View<'_>, channel: &Channel) -> Step {
+fn start_io(view: &View<'_>, channel: &Channel) -> NextStep {
     match &channel.io_error {
         Some((code, text)) if !view.memory.io_runs_since(view.now_ms, REFUSED_RETRY_MS) => {
-            Step::blocked(format!("replication has stopped: {text} (error {code})"))
+            NextStep::blocked(format!("replication has stopped: {text} (error {code})"))
         }
         _ => view.attempt(Action::StartIoThread),
     }
@@ -414,12 +418,12 @@ fn start_io(view: &View<'_>, channel: &Channel) -> Step {
 
 /// Once it has caught up, it answers for what it acknowledged and will acknowledge. Also where it acknowledges nothing yet: from the moment
 /// on in which it is to, a failover may need its answer.
-fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> Step {
+fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> NextStep {
     let Some(channel) = &server.channel else {
-        return Step::rest();
+        return NextStep::rest();
     };
     if let (ThreadState::Connecting, Some((code, text))) = (channel.io, &channel.io_error) {
-        return Step::blocked(format!(
+        return NextStep::blocked(format!(
             "cannot connect to the replication source: {text} (error {code})"
         ));
     }
@@ -430,7 +434,7 @@ fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> Step {
     }
     match order.candidacy {
         Candidacy::Prepares => prepare(view),
-        Candidacy::None | Candidacy::Awaited => Step::rest(),
+        Candidacy::None | Candidacy::Awaited => NextStep::rest(),
     }
 }
 
@@ -442,9 +446,9 @@ fn has_caught_up(server: &Server, channel: &Channel) -> bool {
 }
 
 /// The binary log that others are to replicate from is begun while writes go on.
-fn prepare(view: &View<'_>) -> Step {
+fn prepare(view: &View<'_>) -> NextStep {
     if view.memory.prepared == Some(view.generation) || view.memory.work.is_some() {
-        return Step::rest();
+        return NextStep::rest();
     }
     view.attempt(Action::StartWork(Work::RotateBinaryLog {
         epoch: view.epoch,

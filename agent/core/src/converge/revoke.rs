@@ -1,7 +1,7 @@
 //! The `Revoke` goal: stop acknowledging writes of older epochs, then report the received GTIDs. The IO thread counts
 //! as stopped only after the STOP statement has returned.
 
-use super::{Step, View, doubt_data, fence, keep_applying, running, vouch};
+use super::{NextStep, View, doubt_data, fence, keep_applying, running, vouch};
 use crate::{action::Action, claims};
 
 /// A mysqld that does not answer may still acknowledge: after this it is killed, for a dead acker acknowledges nothing.
@@ -9,7 +9,7 @@ const PATIENCE_MS: u64 = 2_000;
 /// Failures of STOP after which mysqld is killed.
 const STOPS_BEFORE_KILL: u32 = 2;
 
-pub(super) fn step(view: &View<'_>) -> Step {
+pub(super) fn step(view: &View<'_>) -> NextStep {
     // A primary that is told to revoke is fenced: its own commits are what must not be acknowledged.
     if view.persisted.primaryship.is_some()
         && (view.observed.is_down() || !claims::is_closed(view.observed))
@@ -29,7 +29,7 @@ pub(super) fn step(view: &View<'_>) -> Step {
     vouch(view, server)
         .or_else(|| doubt_data(view))
         .or_else(|| keep_applying(view, server))
-        .unwrap_or_else(Step::rest)
+        .unwrap_or_else(NextStep::rest)
 }
 
 /// It answered before and does not now. One that is starting cannot acknowledge: replication starts by command only.
@@ -40,11 +40,11 @@ fn is_hung(view: &View<'_>) -> bool {
 }
 
 /// STOP whatever state the thread shows: one that shows `connecting` reconnects and acknowledges.
-fn stop(view: &View<'_>) -> Step {
+fn stop(view: &View<'_>) -> NextStep {
     if view.memory.failures_of(&Action::StopIoThread) >= STOPS_BEFORE_KILL
         || view.memory.failures_of(&Action::KillMysqld) > 0
     {
         return view.attempt(Action::KillMysqld);
     }
-    Step::act(Action::StopIoThread)
+    NextStep::act(Action::StopIoThread)
 }

@@ -6,13 +6,13 @@ use vt_proto::{
     report::ThreadState,
 };
 
-use super::{Step, View, follow::close, running};
+use super::{NextStep, View, follow::close, running};
 use crate::{action::Action, persisted::Record};
 
 const REASON: &str = "shards move to this replica set";
 
 /// None once the tablet has the old replica set's data.
-pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<Step> {
+pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<NextStep> {
     let Goal::Replica { source, .. } = &desired.goal else {
         return None;
     };
@@ -21,7 +21,7 @@ pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<Step> {
     }
     // No tail is cut, because nothing that it wrote is kept.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
-        return Some(Step::record(Record::PrimaryshipOver));
+        return Some(NextStep::record(Record::PrimaryshipOver));
     }
     let server = match running(view) {
         Ok(server) => server,
@@ -42,10 +42,10 @@ pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<Step> {
     }
     if view.persisted.clone_reason.is_none() || !view.persisted.replaced {
         let reason = REASON.to_owned();
-        return Some(Step::record(Record::CloneBegins { reason }));
+        return Some(NextStep::record(Record::CloneBegins { reason }));
     }
     Some(match view.memory.clone_pause(view.now_ms) {
-        Some(error) => Step::blocked(format!("{REASON}; the last clone failed: {error}")),
+        Some(error) => NextStep::blocked(format!("{REASON}; the last clone failed: {error}")),
         None => view.attempt(Action::Clone {
             donor: source.clone(),
             may_lose: server.executed.union(&server.received),

@@ -2,18 +2,18 @@
 
 use vt_proto::report::ThreadState;
 
-use super::{Step, View, running, settle_accounts, settle_users};
+use super::{NextStep, View, running, settle_accounts, settle_users};
 use crate::{action::Action, observed::Process, persisted::Record};
 
-pub(super) fn step(view: &View<'_>) -> Step {
+pub(super) fn step(view: &View<'_>) -> NextStep {
     // Before mysqld is seen to run: the first epoch may begin at once, and a failover out of it needs who has forgotten nothing.
     let has_data = view.observed.process != Process::Absent;
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
-        return Step::record(Record::NothingAcknowledged);
+        return NextStep::record(Record::NothingAcknowledged);
     }
     // Its tail is judged against what was kept, and there is nothing to compare with yet.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
-        return Step::blocked(
+        return NextStep::blocked(
             "this tablet was primary; its mysqld stays down until the coordinator reports which of its transactions were kept",
         );
     }
@@ -28,6 +28,6 @@ pub(super) fn step(view: &View<'_>) -> Step {
         Some(channel) if channel.io != ThreadState::Off => view.attempt(Action::StopIoThread),
         _ => settle_accounts(view)
             .or_else(|| settle_users(view))
-            .unwrap_or_else(Step::rest),
+            .unwrap_or_else(NextStep::rest),
     }
 }

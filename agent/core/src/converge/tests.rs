@@ -231,7 +231,7 @@ impl Host {
         });
     }
 
-    fn step(&self) -> Step {
+    fn step(&self) -> NextStep {
         converge(
             &self.observed,
             &self.persisted,

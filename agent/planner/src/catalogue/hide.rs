@@ -7,7 +7,7 @@ use vt_sql::{
     splice::quoted,
     syntax::{
         NodeId, NodeKind, Operator,
-        names::{Place as ConditionPlace, Source, TableId, Value},
+        names::{ConditionPlace, Source, TableId, Value},
     },
 };
 
@@ -83,7 +83,7 @@ impl Rewriter<'_> {
         };
         block.conditions.iter().any(|condition| {
             let is_equal = self.tree.kind(condition.node) == NodeKind::Operator(Operator::Equal);
-            if condition.place != ConditionPlace::Where || !is_equal {
+            if condition.place != ConditionConditionPlace::Where || !is_equal {
                 return false;
             }
             let sides = self.tree.children(condition.node);

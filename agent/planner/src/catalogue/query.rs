@@ -16,7 +16,7 @@ use vt_sql::{
 use crate::sharding::Refusal;
 
 use super::tables::{Listed, SchemaColumns, may_name_schema};
-use super::{Place, contains, literal, own_names, qualifiers};
+use super::{AnsweringShard, contains, literal, own_names, qualifiers};
 
 /// Names of columns that servers make of an expression have no more characters.
 const NAME_LENGTH_MAX: usize = 255;
@@ -29,7 +29,7 @@ pub fn rewrite(
     from: usize,
     options: &LexOptions,
     modes: Modes,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
 ) -> Result<Vec<u8>, Refusal> {
     if !asks(sql, from, options) {
         return Ok(sql.to_vec());
@@ -48,7 +48,7 @@ pub fn explained(
     sql: &[u8],
     options: &LexOptions,
     modes: Modes,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
     statement: &Statement,
 ) -> Result<Vec<u8>, Refusal> {
     const BEGINNINGS: [&[u8]; 9] = [
@@ -75,7 +75,7 @@ fn edits(
     from: usize,
     options: &LexOptions,
     modes: Modes,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
 ) -> Result<Splices, Refusal> {
     let tree = parse_from(sql, from, options, modes).map_err(|error| match error.problem {
         Problem::Expected(_) => Refusal::Syntax(error.span.start),
@@ -128,7 +128,7 @@ pub enum Operand {
 pub struct Rewriter<'a> {
     pub sql: &'a [u8],
     options: &'a LexOptions,
-    pub place: &'a Place<'a>,
+    pub place: &'a AnsweringShard<'a>,
     pub tree: &'a Tree,
     pub names: &'a Names,
     pub edits: Splices,

@@ -7,7 +7,7 @@ use vt_sql::{
     string_value, unquote,
 };
 
-use super::{Place, literal, own_names, qualifiers};
+use super::{AnsweringShard, literal, own_names, qualifiers};
 
 /// What SHOW lists of all schemas: its words, and the columns with the schema and the name.
 const OF_ALL: [(&str, &str, &str, &str); 4] = [
@@ -20,7 +20,7 @@ const OF_ALL: [(&str, &str, &str, &str); 4] = [
 pub fn rewrite(
     sql: &[u8],
     options: &LexOptions,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
     statement: &Statement,
 ) -> Vec<u8> {
     let mut edits = Splices::default();
@@ -56,7 +56,7 @@ pub fn rewrite(
 }
 
 /// Leaves out what other shards have.
-fn hide(sql: &[u8], items: &[Item], place: &Place<'_>, edits: &mut Splices) {
+fn hide(sql: &[u8], items: &[Item], place: &AnsweringShard<'_>, edits: &mut Splices) {
     let is = |at: usize, word: &str| {
         let item = items.get(at);
         item.is_some_and(|it| it.span.of(sql).eq_ignore_ascii_case(word.as_bytes()))
@@ -90,7 +90,7 @@ fn hide(sql: &[u8], items: &[Item], place: &Place<'_>, edits: &mut Splices) {
 pub fn with_name(
     sql: &[u8],
     options: &LexOptions,
-    place: &Place<'_>,
+    place: &AnsweringShard<'_>,
     statement: &Statement,
 ) -> Vec<u8> {
     let mut edits = Splices::default();

@@ -20,7 +20,7 @@ const VSCHEMA: &str = r#"{
 
 const SHARDS: [&str; 3] = ["shop$_40", "shop$40_80", "shop$80_"];
 
-const PLACE: Place<'_> = Place {
+const PLACE: AnsweringShard<'_> = AnsweringShard {
     keyspace: "shop",
     schema: SHARDS[0],
     shards: &SHARDS,

@@ -111,7 +111,7 @@ pub enum Route {
     /// One after the other in one transaction. Their counts add up.
     Each(Vec<Part>),
     /// One after the other in one transaction; none at all where no row is met. An error of one ends them all.
-    Steps(Vec<Step>),
+    Steps(Vec<WriteStep>),
     /// This has to be found out first; then the same text is planned again.
     Ask(Question),
 }
@@ -141,7 +141,7 @@ impl Route {
     }
 
     /// The steps of a write. Fails for a route that returns rows or names no server.
-    pub fn into_steps(self) -> Result<Vec<Step>, Refusal> {
+    pub fn into_steps(self) -> Result<Vec<WriteStep>, Refusal> {
         let parts = match self {
             Route::Steps(steps) => return Ok(steps),
             Route::One(part) => vec![part],
@@ -150,7 +150,7 @@ impl Route {
                 return Err(Refusal::Confused);
             }
         };
-        let step = |part| Step::new(StepKind::Part(part), true);
+        let step = |part| WriteStep::new(StepKind::Part(part), true);
         Ok(parts.into_iter().map(step).collect())
     }
 
@@ -174,7 +174,7 @@ impl Route {
 
 /// A part of a statement that consists of several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct WriteStep {
     pub what: StepKind,
     /// The rows that it changes are those that the client's statement changes.
     pub counts: bool,
@@ -184,9 +184,9 @@ pub struct Step {
     pub inserts_one: bool,
 }
 
-impl Step {
+impl WriteStep {
     pub fn new(what: StepKind, counts: bool) -> Self {
-        Step {
+        WriteStep {
             what,
             counts,
             twice: false,

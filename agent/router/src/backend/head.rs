@@ -5,7 +5,7 @@ use vt_wire::packet::{HEADER_LENGTH, Header};
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{ERR_BYTE, OK_BYTE, read_column_count};
 use vt_wire::scanner::Answer;
-use vt_wire::{Capabilities, Reader};
+use vt_wire::{Capabilities, PayloadReader};
 
 use crate::catalog::Names;
 use crate::net::socket::Channel;
@@ -102,7 +102,7 @@ fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
 
 /// Catalogue, schema, table, its own name, column, its own name; and the numbers behind them.
 fn fields(definition: &[u8]) -> Option<([&[u8]; 6], &[u8])> {
-    let mut reader = Reader::new(definition);
+    let mut reader = PayloadReader::new(definition);
     let mut names = [&[][..]; 6];
     for name in &mut names {
         *name = reader.lenenc_bytes().ok()?;

@@ -4,7 +4,7 @@ use vt_planner::catalogue::Renames;
 use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{EOF_BYTE, ERR_BYTE, ErrPacket};
-use vt_wire::{Malformed, Reader};
+use vt_wire::{Malformed, PayloadReader};
 
 /// NULL in a text row.
 const NULL_BYTE: u8 = 0xFB;
@@ -32,7 +32,7 @@ pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<
             (Some(&ERR_BYTE), _) => error(payload, renames)?,
             (Some(0), None) => payload.to_vec(),
             (_, None) => {
-                definitions = Some(Reader::new(payload).lenenc()?);
+                definitions = Some(PayloadReader::new(payload).lenenc()?);
                 payload.to_vec()
             }
             _ if is_end => payload.to_vec(),
@@ -78,7 +78,7 @@ fn put(out: &mut Vec<u8>, field: &[u8], renames: &Renames) {
 
 /// Catalogue, schema, table, its own name, column, its own name; numbers follow.
 fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let mut out = Vec::with_capacity(payload.len());
     for _ in 0..6 {
         put(&mut out, reader.lenenc_bytes()?, renames);
@@ -109,7 +109,7 @@ fn binary_row(
     widths: &[Option<usize>],
     renames: &Renames,
 ) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let lead = reader.take(binary_lead(widths.len()))?;
     let mut out = lead.to_vec();
     for (bit, width) in (10..).zip(widths) {
@@ -123,7 +123,7 @@ fn binary_row(
 }
 
 fn row(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let mut out = Vec::with_capacity(payload.len());
     while !reader.is_empty() {
         if reader.rest().first() == Some(&NULL_BYTE) {

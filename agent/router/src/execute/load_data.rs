@@ -6,7 +6,7 @@ use std::io;
 use tokio::time::timeout;
 use vt_interpreter::{Changes, Servers, run_steps};
 use vt_planner::load_data::{Batch, LoadData};
-use vt_planner::sharding::{Column, Refusal, Step, StepKind};
+use vt_planner::sharding::{Column, Refusal, StepKind, WriteStep};
 use vt_sql::value::hex;
 use vt_wire::Capabilities;
 use vt_wire::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX, put_packet};
@@ -152,7 +152,7 @@ impl Upload {
             if batch.rows == 0 {
                 continue;
             }
-            let step = Step::new(StepKind::Statement(std::mem::take(&mut batch.sql)), true);
+            let step = WriteStep::new(StepKind::Statement(std::mem::take(&mut batch.sql)), true);
             total.add(warnings(&batch, rows_before));
             total.add(run_steps(executor, &[step], None).await?);
             rows_before += batch.rows;

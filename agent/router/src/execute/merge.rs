@@ -7,7 +7,7 @@ use vt_planner::sharding::{Merged, Page, Part};
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc;
 use vt_wire::response::read_column_count;
-use vt_wire::{Capabilities, Malformed, Reader};
+use vt_wire::{Capabilities, Malformed, PayloadReader};
 
 use super::{Executor, Reply};
 use crate::backend::renamed::{binary_lead, width};
@@ -197,7 +197,7 @@ impl Merge<'_> {
         if self.order.is_some_and(Merged::has_sort_key) {
             let (count, has_definitions) = read_column_count(&head[0], self.capabilities)?;
             self.columns = count as usize - 1;
-            let (mut first, mut reader) = (Vec::new(), Reader::new(&head[0]));
+            let (mut first, mut reader) = (Vec::new(), PayloadReader::new(&head[0]));
             put_lenenc(&mut first, reader.lenenc()? - 1);
             first.extend_from_slice(reader.rest());
             head[0] = first;

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::catalogue::{Place, rewrite};
+use vt_planner::catalogue::{AnsweringShard, rewrite};
 use vt_planner::sharding::Part;
 use vt_sql::{Kind, Traits};
 
@@ -46,7 +46,7 @@ impl MetadataQuery {
         };
         let shard = shards.get(shard).ok_or(RouterError::NoKeyspace)?;
         let all: Vec<&str> = names.all.iter().map(String::as_str).collect();
-        let place = Place {
+        let place = AnsweringShard {
             keyspace,
             schema: &shard.schema,
             shards: &all,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::SystemTime;
 
 use vt_interpreter::{Changes, run_steps};
-use vt_planner::sharding::{NewIds, Plan, Step, StepKind};
+use vt_planner::sharding::{NewIds, Plan, StepKind, WriteStep};
 use vt_wire::error_code::LOCK_DEADLOCK;
 
 use super::Executor;
@@ -24,7 +24,7 @@ impl Executor<'_> {
         let steps = plan.route.into_steps()?;
         let is_single = matches!(
             &steps[..],
-            [] | [Step {
+            [] | [WriteStep {
                 what: StepKind::Part(_),
                 ..
             }]
@@ -56,7 +56,7 @@ impl Executor<'_> {
 
     async fn run_atomically(
         &mut self,
-        steps: &[Step],
+        steps: &[WriteStep],
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
         let first = match steps.first().map(|it| &it.what) {
@@ -143,7 +143,7 @@ impl Executor<'_> {
     /// The caller rolls the transaction back if this fails.
     pub(super) async fn run_and_commit(
         &mut self,
-        steps: &[Step],
+        steps: &[WriteStep],
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
         let changes = run_steps(self, steps, new_ids).await?;
@@ -155,7 +155,7 @@ impl Executor<'_> {
     /// If a step fails, only this statement is undone.
     async fn run_in_clients_transaction(
         &mut self,
-        steps: &[Step],
+        steps: &[WriteStep],
         new_ids: Option<&NewIds>,
     ) -> Result<Changes, Failure> {
         if steps.len() < 2

@@ -2,7 +2,7 @@
 //! server.
 
 use rustls::ProtocolVersion;
-use vt_wire::Reader;
+use vt_wire::PayloadReader;
 use vt_wire::packet::put_packet;
 use vt_wire::reader::put_lenenc_bytes;
 
@@ -30,7 +30,9 @@ pub async fn show_status(
 
 /// The row as the client is to have it, if this packet is one of the two.
 fn own_status(client: &Channel, payload: &[u8], lead: usize) -> Option<Vec<u8>> {
-    let name = Reader::new(payload.get(lead..)?).lenenc_bytes().ok()?;
+    let name = PayloadReader::new(payload.get(lead..)?)
+        .lenenc_bytes()
+        .ok()?;
     let tls = client.tls();
     let value = match name {
         b"Ssl_cipher" => tls

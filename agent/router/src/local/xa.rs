@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use vt_proto::atomic_commit::FORMAT;
 use vt_sql::{Kind, LexOptions, Statement, Traits};
-use vt_wire::Reader;
+use vt_wire::PayloadReader;
 use vt_wire::packet::put_packet;
 
 use crate::backend::own_account::{OwnAccount, if_table_exists, rows_of};
@@ -100,7 +100,7 @@ async fn start(
 
 /// `None`: the packet is no row of XA RECOVER.
 fn fields(payload: &[u8]) -> Option<[&[u8]; 4]> {
-    let mut reader = Reader::new(payload);
+    let mut reader = PayloadReader::new(payload);
     let mut next = || reader.lenenc_bytes().ok();
     let fields = [next()?, next()?, next()?, next()?];
     let is_number = !fields[0].is_empty() && fields[0].iter().all(u8::is_ascii_digit);

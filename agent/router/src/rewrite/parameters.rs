@@ -98,7 +98,7 @@ fn long_data(wire: &[u8]) -> Result<BTreeMap<u16, Vec<u8>>, Malformed> {
                 .or_default()
                 .extend_from_slice(payload),
             None => {
-                let mut reader = vt_wire::Reader::new(payload);
+                let mut reader = vt_wire::PayloadReader::new(payload);
                 reader.u8()?;
                 reader.u32()?;
                 let parameter = reader.u16()?;

@@ -130,7 +130,7 @@ impl OwnerRow {
 
 #[cfg(test)]
 mod tests {
-    use vt_proto::user::{Place, Rights};
+    use vt_proto::user::{GrantScope, Rights};
 
     use super::*;
 
@@ -157,7 +157,7 @@ mod tests {
         };
         User {
             name: name.parse().unwrap(),
-            grants: [(Place::Keyspace(keyspace), write)].into(),
+            grants: [(GrantScope::Keyspace(keyspace), write)].into(),
             ..User::of_keyspace(&"any".parse().unwrap())
         }
     }

@@ -33,10 +33,10 @@ const CLIENTS: [(&str, Capabilities); 3] = [
 
 struct Case {
     name: &'static str,
-    steps: Vec<Step>,
+    steps: Vec<ScriptStep>,
 }
 
-struct Step {
+struct ScriptStep {
     /// In the corpus, from 1.
     line: usize,
     text: &'static str,
@@ -44,7 +44,7 @@ struct Step {
     differs: Option<&'static str>,
 }
 
-impl Step {
+impl ScriptStep {
     fn head(&self, case: &Case) -> String {
         format!("line {} ({}): {}", self.line, case.name, self.text)
     }
@@ -61,7 +61,7 @@ fn cases() -> Vec<Case> {
             let steps = &mut cases.last_mut().unwrap().steps;
             steps.last_mut().unwrap().differs = Some(reason);
         } else if !line.is_empty() && !line.starts_with('#') {
-            let step = Step {
+            let step = ScriptStep {
                 line: number + 1,
                 text: line,
                 differs: None,

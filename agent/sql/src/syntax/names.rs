@@ -130,11 +130,11 @@ pub enum Owner {
 pub struct Condition {
     /// Without the parentheses around it.
     pub node: NodeId,
-    pub place: Place,
+    pub place: ConditionPlace,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum ConditionPlace {
     Where,
     /// ON or USING of a Join node.
     On(NodeId),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use vt_proto::{
     ids::KeyspaceName,
     routing::{KeyspaceRoute, RoutingSnapshot},
-    user::{Place, Rights, check_table_name},
+    user::{GrantScope, Rights, check_table_name},
 };
 use vt_sql::ddl::NameCase;
 use vt_vschema::{Keyspace, OWN_LOOKUP_SUFFIX, TableName, vindex::Vindex};
@@ -81,7 +81,7 @@ impl<'a> Vschemas<'a> {
     }
 
     /// What a user needs who has rights in this keyspace or on this table.
-    pub(super) fn used_by(&self, place: &Place) -> Vec<Used> {
+    pub(super) fn used_by(&self, place: &GrantScope) -> Vec<Used> {
         let Some(keyspace) = place.keyspace().map(KeyspaceName::as_str) else {
             return Vec::new();
         };
@@ -109,9 +109,9 @@ impl<'a> Vschemas<'a> {
 }
 
 /// The sequences and lookup tables of a whole vschema or of one table, with the privileges that its users need there.
-fn named_by(vschema: &Keyspace, place: &Place) -> Vec<(String, Needed)> {
+fn named_by(vschema: &Keyspace, place: &GrantScope) -> Vec<(String, Needed)> {
     let only = match place {
-        Place::Table(_, table) => Some(table),
+        GrantScope::Table(_, table) => Some(table),
         _ => None,
     };
     // The servers may ignore case. They do not if the vschema has both spellings.

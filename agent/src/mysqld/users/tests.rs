@@ -6,7 +6,7 @@ use super::*;
 
 fn account(name: &str, grants: &[(&str, &str)]) -> Account {
     let grants = grants.iter().map(|(place, rights)| {
-        let place: Place = place.parse().unwrap();
+        let place: GrantScope = place.parse().unwrap();
         (place, rights.parse::<Rights>().unwrap())
     });
     let user = User {

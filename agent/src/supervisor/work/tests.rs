@@ -23,7 +23,7 @@ use crate::{
     },
     replication::{
         accounts, control, semisync,
-        status::{Interest, Known, observe},
+        status::{Interest, PreviousPoll, observe},
     },
 };
 
@@ -82,9 +82,14 @@ impl Pair {
         let before = value(theirs, beats).await;
         control::start_io_thread(theirs).await.unwrap();
         eventually("a heartbeat of this connection", async || {
-            let seen = observe(theirs, &Interest::default(), USER, &mut Known::default())
-                .await
-                .ok()?;
+            let seen = observe(
+                theirs,
+                &Interest::default(),
+                USER,
+                &mut PreviousPoll::default(),
+            )
+            .await
+            .ok()?;
             let is_on = seen.channel?.io == ThreadState::On;
             (is_on && value(theirs, beats).await != before).then_some(())
         })
@@ -98,12 +103,22 @@ impl Pair {
         let waiting = tokio::spawn(async move { writer.execute_within(statement, NEVER).await });
         let (ours, theirs) = (&mut self.ours, &mut self.theirs);
         eventually("the waiting commit in the relay log", async || {
-            let here = observe(ours, &Interest::default(), USER, &mut Known::default())
-                .await
-                .ok()?;
-            let there = observe(theirs, &Interest::default(), USER, &mut Known::default())
-                .await
-                .ok()?;
+            let here = observe(
+                ours,
+                &Interest::default(),
+                USER,
+                &mut PreviousPoll::default(),
+            )
+            .await
+            .ok()?;
+            let there = observe(
+                theirs,
+                &Interest::default(),
+                USER,
+                &mut PreviousPoll::default(),
+            )
+            .await
+            .ok()?;
             let of_source = |set: &GtidSet| set.of_server(&here.server_uuid).count();
             (of_source(&there.received) > of_source(&here.executed)).then_some(())
         })
@@ -118,9 +133,14 @@ impl Pair {
             ackers: memory.is_late(now_ms),
             ..Interest::default()
         };
-        let server = observe(&mut self.ours, &interest, USER, &mut Known::default())
-            .await
-            .unwrap();
+        let server = observe(
+            &mut self.ours,
+            &interest,
+            USER,
+            &mut PreviousPoll::default(),
+        )
+        .await
+        .unwrap();
         let (persisted, desired) = orders(&server.server_uuid);
         let observed = Observed {
             boot_id: "boot".to_owned(),

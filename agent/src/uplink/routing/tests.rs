@@ -60,14 +60,14 @@ fn a_snapshot_is_kept_and_a_damaged_one_is_not_used() {
 
 /// A coordinator that says what the test tells it to, and notes what it is asked.
 #[derive(Clone)]
-struct Said {
+struct FakeCoordinator {
     /// What each watch is told, one after the other.
     watches: Arc<Mutex<Vec<Vec<Update>>>>,
     asked: mpsc::Sender<Option<u64>>,
 }
 
 #[tonic::async_trait]
-impl Routing for Said {
+impl Routing for FakeCoordinator {
     type WatchStream = ReceiverStream<Result<wire::RoutingUpdate, Status>>;
 
     async fn watch(
@@ -121,7 +121,7 @@ async fn watch(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let (asked, questions) = mpsc::channel(64);
-    let said = Said {
+    let said = FakeCoordinator {
         watches: Arc::new(Mutex::new(watches)),
         asked,
     };

@@ -6,9 +6,9 @@ use super::super::document::{
 };
 use super::super::finding::{Item, Severity};
 use super::super::json::Node;
-use super::Reader;
+use super::VschemaReader;
 
-impl Reader {
+impl VschemaReader {
     pub fn keyspace(&mut self, node: Node<'_>) -> Keyspace {
         let mut keyspace = Keyspace::default();
         self.at(Item::Whole, node.line());

@@ -7,9 +7,9 @@ use super::super::document::{
 };
 use super::super::finding::Item;
 use super::super::json::Node;
-use super::Reader;
+use super::VschemaReader;
 
-impl Reader {
+impl VschemaReader {
     pub fn vschema(&mut self, node: Node<'_>) -> Vschema {
         let mut vschema = Vschema::default();
         let fields = self.fields(node, "a vschema");

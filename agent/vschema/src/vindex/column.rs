@@ -8,7 +8,7 @@ use twox_hash::XxHash64;
 
 use super::function::Reads;
 use super::id::KeyspaceId;
-use super::params::Reader;
+use super::params::ParamReader;
 use super::value::{TextBuffer, Value};
 use super::{VindexError, des, unicode};
 
@@ -31,7 +31,7 @@ pub(super) enum Column {
 
 impl Column {
     /// `None`: there is no such function.
-    pub fn new(type_name: &str, params: &mut Reader<'_>) -> Result<Option<Self>, VindexError> {
+    pub fn new(type_name: &str, params: &mut ParamReader<'_>) -> Result<Option<Self>, VindexError> {
         Ok(Some(match type_name {
             "hash" => Column::Hash,
             "xxhash" => Column::XxHash,
@@ -116,7 +116,7 @@ pub(super) fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-fn static_map(params: &mut Reader<'_>) -> Result<Column, VindexError> {
+fn static_map(params: &mut ParamReader<'_>) -> Result<Column, VindexError> {
     if params.get("json_path").is_some() {
         let expected =
             "omitted, because routers do not read files: put the file's text into `json`";
@@ -131,7 +131,7 @@ fn static_map(params: &mut Reader<'_>) -> Result<Column, VindexError> {
     };
     // It gets no params, so it cannot be a map again.
     let none = super::Params::new();
-    let fallback = Column::new(name, &mut Reader::new(name, &none))?;
+    let fallback = Column::new(name, &mut ParamReader::new(name, &none))?;
     let fallback = fallback.ok_or_else(|| params.wrong("fallback_type", OF_ONE_COLUMN))?;
     Ok(Column::StaticMap {
         numbers,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::column::{Column, OF_ONE_COLUMN, md5, xxhash};
 use super::id::{Destination, KeyspaceId};
-use super::params::Reader;
+use super::params::ParamReader;
 use super::value::{TextBuffer, Value};
 use super::{VindexError, des};
 
@@ -62,7 +62,7 @@ impl Function {
     /// `None`: there is no such function.
     pub(super) fn new(
         type_name: &str,
-        params: &mut Reader<'_>,
+        params: &mut ParamReader<'_>,
     ) -> Result<Option<Self>, VindexError> {
         let kind = match type_name {
             "null" => Kind::Null,
@@ -261,7 +261,7 @@ impl Parts {
     }
 }
 
-fn parts(params: &mut Reader<'_>) -> Result<Option<Parts>, VindexError> {
+fn parts(params: &mut ParamReader<'_>) -> Result<Option<Parts>, VindexError> {
     let hash = match params.get("hash") {
         None | Some("") => {
             params.get("offsets");
@@ -283,7 +283,7 @@ fn parts(params: &mut Reader<'_>) -> Result<Option<Parts>, VindexError> {
     }
 }
 
-fn region_bytes(params: &mut Reader<'_>) -> Result<usize, VindexError> {
+fn region_bytes(params: &mut ParamReader<'_>) -> Result<usize, VindexError> {
     match params.need(
         "region_bytes",
         "the length of a region number in bytes, 1 or 2",
@@ -294,7 +294,7 @@ fn region_bytes(params: &mut Reader<'_>) -> Result<usize, VindexError> {
     }
 }
 
-fn region_map(params: &mut Reader<'_>) -> Result<BTreeMap<String, u64>, VindexError> {
+fn region_map(params: &mut ParamReader<'_>) -> Result<BTreeMap<String, u64>, VindexError> {
     let text = params.need("region_map", "the regions, as in `{\"France\": 64}`")?;
     serde_json::from_str(text).map_err(|_| {
         let expected = "a JSON object of numbers, as in `{\"France\": 64}`; routers do not read files, so give the file's content instead of its name";
@@ -302,7 +302,7 @@ fn region_map(params: &mut Reader<'_>) -> Result<BTreeMap<String, u64>, VindexEr
     })
 }
 
-fn multicol(params: &mut Reader<'_>) -> Result<Vec<(Column, usize)>, VindexError> {
+fn multicol(params: &mut ParamReader<'_>) -> Result<Vec<(Column, usize)>, VindexError> {
     let count = params.need("column_count", "the number of columns, 1 to 8")?;
     let count = match count.parse() {
         Ok(count @ 1..=MULTICOL_BYTES) => count,
@@ -325,7 +325,7 @@ fn multicol(params: &mut Reader<'_>) -> Result<Vec<(Column, usize)>, VindexError
 }
 
 /// Columns for which no length is given share the rest, the first ones more of it.
-fn column_bytes(params: &mut Reader<'_>, count: usize) -> Result<Vec<usize>, VindexError> {
+fn column_bytes(params: &mut ParamReader<'_>, count: usize) -> Result<Vec<usize>, VindexError> {
     let text = params.get("column_bytes").unwrap_or_default();
     let given = text.split(',').map(str::trim);
     let given = given.map(|length| match length {

@@ -2,7 +2,7 @@
 
 use super::column::Column;
 use super::id::KeyspaceId;
-use super::params::Reader;
+use super::params::ParamReader;
 use super::value::Value;
 use super::{VindexError, des};
 
@@ -50,7 +50,7 @@ impl Lookup {
     /// `None`: there is no such type.
     pub(super) fn new(
         type_name: &str,
-        params: &mut Reader<'_>,
+        params: &mut ParamReader<'_>,
     ) -> Result<Option<Self>, VindexError> {
         let (kind, is_unique) = match type_name.strip_suffix("_unique") {
             Some(kind) => (kind, true),

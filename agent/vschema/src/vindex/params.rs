@@ -8,15 +8,15 @@ use super::VindexError;
 /// Names and values, as `params` of a vschema has them.
 pub type Params = BTreeMap<String, String>;
 
-pub(super) struct Reader<'a> {
+pub(super) struct ParamReader<'a> {
     type_name: &'a str,
     params: &'a Params,
     asked: BTreeSet<&'static str>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ParamReader<'a> {
     pub fn new(type_name: &'a str, params: &'a Params) -> Self {
-        Reader {
+        ParamReader {
             type_name,
             params,
             asked: BTreeSet::new(),

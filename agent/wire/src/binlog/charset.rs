@@ -1,7 +1,7 @@
 //! The character set of a logged statement. MySQL logs the text as the client sent it.
 
 use super::EVENT_HEADER_LENGTH;
-use crate::{Malformed, Reader, collation};
+use crate::{Malformed, PayloadReader, collation};
 
 /// The `character_set_client` of a QUERY event.
 #[must_use]
@@ -16,10 +16,10 @@ pub fn statement_charset(event: &[u8]) -> &'static str {
 
 /// Status variable 4. Only the flags, the SQL mode, the catalog and the AUTO_INCREMENT settings come before it.
 fn client_collation(event: &[u8]) -> Result<u16, Malformed> {
-    let mut reader = Reader::new(event);
+    let mut reader = PayloadReader::new(event);
     reader.take(EVENT_HEADER_LENGTH + 11)?;
     let length = reader.u16()?;
-    let mut status = Reader::new(reader.take(length.into())?);
+    let mut status = PayloadReader::new(reader.take(length.into())?);
     loop {
         let length = match status.u8()? {
             0 | 3 => 4,

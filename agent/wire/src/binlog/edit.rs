@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType, TYPE_OFFSET, checksum};
-use crate::{Malformed, Reader, reader::put_lenenc};
+use crate::{Malformed, PayloadReader, reader::put_lenenc};
 
 pub(super) const LENGTH_OFFSET: usize = 9;
 pub(super) const FLAG_ARTIFICIAL: u8 = 0x20;
@@ -47,7 +47,7 @@ pub fn with_table(
     (schema, table): (&[u8], &[u8]),
     has_checksum: bool,
 ) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader::new(content(map, has_checksum));
+    let mut reader = PayloadReader::new(content(map, has_checksum));
     let mut event = reader.take(TABLE_ID_END + 2)?.to_vec();
     for name in [schema, table] {
         reader.lenenc_bytes()?;
@@ -66,7 +66,7 @@ pub fn with_statement(
     text: &[u8],
     has_checksum: bool,
 ) -> Result<Vec<u8>, Malformed> {
-    let mut reader = Reader::new(content(query, has_checksum));
+    let mut reader = PayloadReader::new(content(query, has_checksum));
     let head = reader.take(EVENT_HEADER_LENGTH + 8)?;
     let (_schema_length, error, status_length) = (reader.u8()?, reader.take(2)?, reader.u16()?);
     let status = reader.take(status_length.into())?;

@@ -1,6 +1,6 @@
 //! `COM_BINLOG_DUMP_GTID`: a replica's request for every transaction that it lacks.
 
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 const NON_BLOCK: u16 = 1;
 const BY_GTID: u16 = 4;
@@ -27,14 +27,14 @@ pub struct DumpRequest {
 impl DumpRequest {
     /// Reads the command's arguments. A file and a position in them are passed over: they mean something on one server only.
     pub fn parse(arguments: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(arguments);
+        let mut reader = PayloadReader::new(arguments);
         let (flags, server_id, name_length) = (reader.u16()?, reader.u32()?, reader.u32()?);
         reader.take(name_length as usize)?;
         reader.u64()?;
         let length = if reader.is_empty() { 0 } else { reader.u32()? };
         Ok(Self {
             server_id,
-            have: parse_set(Reader::new(reader.take(length as usize)?))?,
+            have: parse_set(PayloadReader::new(reader.take(length as usize)?))?,
             ends: flags & NON_BLOCK != 0,
         })
     }
@@ -72,7 +72,7 @@ impl DumpRequest {
     }
 }
 
-fn parse_set(mut reader: Reader<'_>) -> Result<Vec<Intervals>, Malformed> {
+fn parse_set(mut reader: PayloadReader<'_>) -> Result<Vec<Intervals>, Malformed> {
     let head = if reader.is_empty() { 0 } else { reader.u64()? };
     let tagged = head & TAGGED == TAGGED;
     let count = if tagged { (head ^ TAGGED) >> 8 } else { head };

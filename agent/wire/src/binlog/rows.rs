@@ -3,7 +3,7 @@
 pub mod keyed;
 
 use super::{CHECKSUM_LENGTH, EVENT_HEADER_LENGTH, EventHeader, EventType};
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 const WRITE_ROWS: u8 = 30;
 const UPDATE_ROWS: u8 = 31;
@@ -31,11 +31,11 @@ pub struct TableMap {
 /// One version of a row. A column is `None` if it is NULL.
 pub type Image<'a> = [Option<&'a [u8]>];
 
-fn body(event: &[u8], has_checksum: bool) -> Result<Reader<'_>, Malformed> {
+fn body(event: &[u8], has_checksum: bool) -> Result<PayloadReader<'_>, Malformed> {
     let end = event
         .len()
         .saturating_sub(usize::from(has_checksum) * CHECKSUM_LENGTH);
-    let mut reader = Reader::new(&event[..end]);
+    let mut reader = PayloadReader::new(&event[..end]);
     reader.take(EVENT_HEADER_LENGTH)?;
     Ok(reader)
 }
@@ -55,7 +55,7 @@ pub fn digits_length(digits: usize) -> usize {
     digits / 9 * 4 + [0, 1, 1, 2, 2, 3, 3, 4, 4][digits % 9]
 }
 
-fn size(kind: u8, metadata: &mut Reader<'_>) -> Result<Size, Malformed> {
+fn size(kind: u8, metadata: &mut PayloadReader<'_>) -> Result<Size, Malformed> {
     let mut byte = || metadata.u8().map(usize::from);
     let prefix = |length_max: usize| Size::Prefixed(if length_max > 255 { 2 } else { 1 });
     Ok(match kind {
@@ -95,7 +95,7 @@ impl TableMap {
         Self::read(&mut body(event, has_checksum)?)
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(reader: &mut PayloadReader<'_>) -> Result<Self, Malformed> {
         let id = little_endian(reader.take(6)?);
         reader.u16()?;
         for _name in ["schema", "table"] {
@@ -103,7 +103,7 @@ impl TableMap {
             reader.u8()?;
         }
         let kinds = reader.lenenc_bytes()?;
-        let mut metadata = Reader::new(reader.lenenc_bytes()?);
+        let mut metadata = PayloadReader::new(reader.lenenc_bytes()?);
         let sizes = kinds.iter().map(|kind| size(*kind, &mut metadata));
         Ok(Self {
             id,
@@ -122,7 +122,7 @@ impl TableMap {
 pub struct Rows<'a> {
     pub table_id: u64,
     pub is_update: bool,
-    rest: Reader<'a>,
+    rest: PayloadReader<'a>,
 }
 
 impl<'a> Rows<'a> {

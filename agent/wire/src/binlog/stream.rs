@@ -11,7 +11,7 @@ use super::{
     expect_field, format_has_checksums, parse_gtid, parse_tagged_gtid, variable_signed,
     variable_unsigned,
 };
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 const FLAG_ARTIFICIAL: u16 = 0x20;
 /// In a commit time: that of the first primary follows.
@@ -116,8 +116,8 @@ impl StreamReader {
         Ok(found)
     }
 
-    fn body<'a>(&self, event: &'a [u8]) -> Result<Reader<'a>, Malformed> {
-        let mut reader = Reader::new(match event.split_last_chunk::<CHECKSUM_LENGTH>() {
+    fn body<'a>(&self, event: &'a [u8]) -> Result<PayloadReader<'a>, Malformed> {
+        let mut reader = PayloadReader::new(match event.split_last_chunk::<CHECKSUM_LENGTH>() {
             _ if !self.has_checksums => event,
             Some((content, sum)) if crc32fast::hash(content) == u32::from_le_bytes(*sum) => content,
             _ => return Err(Malformed("event with a wrong checksum")),
@@ -130,7 +130,7 @@ impl StreamReader {
 impl Begin {
     /// Reads the GTID event at the start of `events`.
     pub fn parse(events: &[u8]) -> Result<Self, Malformed> {
-        let reader = &mut Reader::new(events);
+        let reader = &mut PayloadReader::new(events);
         let begin = match EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind {
             EventType::GTID => {
                 let id = parse_gtid(reader)?;
@@ -155,7 +155,7 @@ impl Begin {
             .ok_or(Malformed("transaction number out of range"))
     }
 
-    fn parse_tagged(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn parse_tagged(reader: &mut PayloadReader<'_>) -> Result<Self, Malformed> {
         let id = parse_tagged_gtid(reader)?;
         expect_field(reader, 4)?;
         variable_signed(reader)?;
@@ -179,30 +179,30 @@ impl Begin {
     }
 }
 
-fn commit_time(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+fn commit_time(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     let mut bytes = [0; 8];
     bytes[..7].copy_from_slice(reader.take(7)?);
     Ok(u64::from_le_bytes(bytes))
 }
 
-fn short_text<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
+fn short_text<'a>(reader: &mut PayloadReader<'a>) -> Result<&'a [u8], Malformed> {
     let length = reader.u8()?;
     reader.take(length.into())
 }
 
 /// The schema and the table that a table map names.
 pub fn table_of(map: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
-    let mut reader = Reader::new(map);
+    let mut reader = PayloadReader::new(map);
     reader.take(EVENT_HEADER_LENGTH + 8)?;
     let schema = reader.lenenc_bytes()?;
     reader.u8()?;
     Ok((schema, reader.lenenc_bytes()?))
 }
 
-fn statement(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {
+fn statement(mut reader: PayloadReader<'_>) -> Result<Event<'_>, Malformed> {
     reader.take(8)?;
     let (schema_length, _error, status_length) = (reader.u8()?, reader.u16()?, reader.u16()?);
-    let status = Reader::new(reader.take(status_length.into())?);
+    let status = PayloadReader::new(reader.take(status_length.into())?);
     let current = reader.take(schema_length.into())?;
     reader.u8()?;
     Ok(Event::Statement {
@@ -212,7 +212,7 @@ fn statement(mut reader: Reader<'_>) -> Result<Event<'_>, Malformed> {
 }
 
 /// Status variable 12 of a statement. Those in front of it do not say their lengths.
-fn changed_schemas(mut status: Reader<'_>) -> Result<Vec<&[u8]>, Malformed> {
+fn changed_schemas(mut status: PayloadReader<'_>) -> Result<Vec<&[u8]>, Malformed> {
     loop {
         match status.u8()? {
             7 | 8 => status.take(2)?,
@@ -272,7 +272,7 @@ pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>
 
 /// Where an untagged GTID event has the length of its transaction, without the byte that says the field's width.
 pub(super) fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
-    let reader = &mut Reader::new(event);
+    let reader = &mut PayloadReader::new(event);
     if EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind != EventType::GTID {
         return Err(Malformed("transaction without an untagged GTID"));
     }

@@ -149,13 +149,13 @@ fn variable_length_integers() {
     ];
     for (bytes, value) in cases {
         assert_eq!(
-            variable_unsigned(&mut Reader::new(bytes)),
+            variable_unsigned(&mut PayloadReader::new(bytes)),
             Ok(value),
             "{bytes:02x?}"
         );
     }
-    assert_eq!(variable_signed(&mut Reader::new(&[0x02])), Ok(-1));
-    assert_eq!(variable_signed(&mut Reader::new(&[0x04])), Ok(1));
+    assert_eq!(variable_signed(&mut PayloadReader::new(&[0x02])), Ok(-1));
+    assert_eq!(variable_signed(&mut PayloadReader::new(&[0x04])), Ok(1));
 }
 
 proptest! {
@@ -166,8 +166,8 @@ proptest! {
         let place = place.min(broken.len() - 1);
         broken[place] = value;
         let _ = find_transaction(&broken, |_| false);
-        let _ = parse_tagged_gtid(&mut Reader::new(&bytes));
-        let _ = parse_gtid(&mut Reader::new(&bytes));
+        let _ = parse_tagged_gtid(&mut PayloadReader::new(&bytes));
+        let _ = parse_gtid(&mut PayloadReader::new(&bytes));
         let _ = stream::Begin::parse(&bytes);
     }
 }

@@ -5,7 +5,7 @@ use vt_proto::{
     task::TaskProblem,
 };
 
-use super::Scene;
+use super::BackupContext;
 
 /// A scheduled backup may take so long, with its proof.
 const LATE_MS: u64 = 2 * HOUR_MS;
@@ -28,7 +28,7 @@ pub struct Stocktaking {
     pub damage: Option<String>,
 }
 
-type Check = fn(&Scene<'_>, &Stocktaking) -> Option<String>;
+type Check = fn(&BackupContext<'_>, &Stocktaking) -> Option<String>;
 
 /// Every alarm by its code.
 pub const ALARMS: [(&str, Check); 9] = [
@@ -44,7 +44,7 @@ pub const ALARMS: [(&str, Check); 9] = [
 ];
 
 /// The alarms that are on.
-pub fn alarms(scene: &Scene<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
+pub fn alarms(scene: &BackupContext<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
     // Nobody can take another backup of a deleted replica set.
     let relevant = ALARMS
         .iter()
@@ -58,16 +58,16 @@ pub fn alarms(scene: &Scene<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
     raised.collect()
 }
 
-fn diverged(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+fn diverged(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     scene.archive().filter(|it| it.diverged)?.problem.clone()
 }
 
-fn gap(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
+fn gap(scene: &BackupContext<'_>, stock: &Stocktaking) -> Option<String> {
     let (count, set) = (stock.gap_transactions, &scene.set.name);
     (count > 0).then(|| format!("the archive lacks {count} transactions after the newest backup: run `vtctl backup create {set}`"))
 }
 
-impl Scene<'_> {
+impl BackupContext<'_> {
     /// How far the archive is behind, at most; None where the set has none.
     pub fn archive_lag_ms(&self, stock: &Stocktaking) -> Option<u64> {
         let reported = self.archive().map(|it| it.fresh_ms).filter(|at| *at > 0);
@@ -83,7 +83,7 @@ impl Scene<'_> {
     }
 }
 
-fn behind(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
+fn behind(scene: &BackupContext<'_>, stock: &Stocktaking) -> Option<String> {
     let seconds = scene
         .archive_lag_ms(stock)
         .filter(|lag| *lag > LAG_MS_MAX)?
@@ -95,7 +95,7 @@ fn behind(scene: &Scene<'_>, stock: &Stocktaking) -> Option<String> {
     Some(format!("the archive is {seconds} s behind: {why}"))
 }
 
-fn space(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+fn space(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     let mut reports = scene.tablets().filter_map(|it| scene.answer(&it.alias));
     let short = reports.find(|it| it.tasks.as_ref().is_some_and(|it| it.short_of_space))?;
     Some(format!(
@@ -104,7 +104,7 @@ fn space(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
     ))
 }
 
-fn failed(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+fn failed(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     let last = scene
         .backups()
         .filter(|it| !it.is_under_way() && it.state != BackupState::Deleting)
@@ -112,7 +112,7 @@ fn failed(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
     Some(format!("backup {}: {}", last.id, last.error.as_ref()?))
 }
 
-fn overdue(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+fn overdue(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     let rules = &scene.policy.rules;
     let (since_ms, allowed_ms) = match scene.newest_proven().map(Backup::time_ms) {
         Some(time_ms) => (time_ms, rules.every_ms? + LATE_MS),
@@ -134,7 +134,7 @@ fn overdue(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
     })
 }
 
-fn slow(scene: &Scene<'_>, _: &Stocktaking) -> Option<String> {
+fn slow(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     let (took_ms, wanted_ms) = (
         scene.newest_proven()?.proof.as_ref()?.took_ms,
         scene.policy.rules.restore_ms_max?,

@@ -8,7 +8,7 @@ use vt_proto::{
     ids::TabletAlias,
 };
 
-use super::{Commit, Scene, workers};
+use super::{BackupContext, Commit, workers};
 use crate::log::command::RecordValue;
 
 /// An archiver that is silent for so long is replaced.
@@ -16,7 +16,7 @@ const SILENCE_MS: u64 = 10_000;
 /// So often the archive's position is committed, by which tablets purge.
 const CHECKPOINT_MS: u64 = 5 * MINUTE_MS;
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     if !scene.policy.rules.archive || !scene.is_stable() {
         return None;
     }
@@ -63,7 +63,7 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
 }
 
 /// The archiver stays unless it is silent or locked out, or is primary or drained while another tablet is neither.
-fn better_archiver<'a>(scene: &Scene<'a>) -> Option<&'a TabletAlias> {
+fn better_archiver<'a>(scene: &BackupContext<'a>) -> Option<&'a TabletAlias> {
     let may_connect =
         |alias| scene.state.tablets.contains_key(alias) && !scene.set.locked_out.contains(alias);
     let able = scene

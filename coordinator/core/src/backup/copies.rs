@@ -8,7 +8,7 @@ use vt_proto::{
     task::TaskProblem,
 };
 
-use super::{Commit, Scene, orders, workers};
+use super::{BackupContext, Commit, orders, workers};
 
 /// After so many failures the copy or the proof is given up.
 const FAILURES_MAX: usize = 3;
@@ -27,7 +27,7 @@ const DAMAGE: [&str; 5] = [
     "verify.content",
 ];
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let mut under_way = scene.backups().filter(|it| it.is_under_way());
     under_way.find_map(|backup| match &backup.worker {
         Some(worker) => follow(scene, backup, worker),
@@ -49,14 +49,14 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
 }
 
 /// Why a backup of the set has no tablet yet.
-pub fn waits_for(scene: &Scene<'_>) -> Option<String> {
+pub fn waits_for(scene: &BackupContext<'_>) -> Option<String> {
     let mut waiting = scene
         .backups()
         .filter(|it| it.is_under_way() && it.worker.is_none());
     waiting.find_map(|backup| next_worker(scene, backup).err())
 }
 
-fn next_worker<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
+fn next_worker<'a>(scene: &BackupContext<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
     let is_archived = scene
         .archive()
         .is_some_and(|it| it.fresh_ms > 0 || it.problem.is_some());
@@ -77,7 +77,7 @@ fn next_worker<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a TabletAlias
     Err(why.to_owned())
 }
 
-fn follow(scene: &Scene<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Commit> {
+fn follow(scene: &BackupContext<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Commit> {
     let mut next = Backup {
         worker: None,
         ..backup.clone()
@@ -120,7 +120,7 @@ fn follow(scene: &Scene<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Co
 }
 
 fn failed(
-    scene: &Scene<'_>,
+    scene: &BackupContext<'_>,
     mut backup: Backup,
     worker: &TabletAlias,
     problem: &TaskProblem,

@@ -11,7 +11,7 @@ use vt_proto::{
     topology::{Phase, ReplicaSet},
 };
 
-use super::{Commit, Scene};
+use super::{BackupContext, Commit};
 use crate::log::{
     command::{Change, RecordValue},
     state::State,
@@ -32,7 +32,7 @@ pub(crate) fn loss_accepted(state: &State, set: &ReplicaSet) -> Option<Change> {
         .then(|| Change::put(record.revision, RecordValue::BackupPolicy(policy)))
 }
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let (set, old) = (scene.set, scene.policy);
     if !old.is_left_by(set.epoch) || !scene.is_stable() {
         return None;

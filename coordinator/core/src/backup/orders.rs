@@ -4,7 +4,7 @@
 use vt_proto::{
     backups::{Backup, BackupState, Restore, RestoreKind, RestoreState},
     ids::{ReplicaSetName, TabletAlias},
-    task::{BackupSource, Job, JobId, JobKind, Reign, SchemaPair, Tasks},
+    task::{BackupSource, Job, JobId, JobKind, OpenEpoch, SchemaPair, Tasks},
     topology::{Phase, ReplicaSet},
 };
 
@@ -107,12 +107,12 @@ pub(super) fn restore_job(restore: &Restore, host: &ReplicaSetName) -> JobId {
 }
 
 /// None while the set has no open primary, or has one that belongs to no lineage yet.
-pub fn reign(state: &State, set: &ReplicaSet) -> Option<Reign> {
+pub fn reign(state: &State, set: &ReplicaSet) -> Option<OpenEpoch> {
     let is_open = matches!(set.phase, Phase::Stable | Phase::Switching { .. });
     let policy = state.backup_policies.get(&set.name);
     let has_left = policy.is_some_and(|it| it.value.is_left_by(set.epoch));
     let primary = set.primary.as_ref().filter(|_| is_open && !has_left)?;
-    Some(Reign {
+    Some(OpenEpoch {
         epoch: set.epoch,
         primary: primary.clone(),
         mysql: state.tablets.get(primary)?.value.mysql.clone(),

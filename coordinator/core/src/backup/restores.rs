@@ -17,7 +17,7 @@ use vt_proto::{
     topology::{FinishedEpoch, ReplicaSet},
 };
 
-use super::{Commit, Scene, orders::restore_job, restores_of, retired, workers};
+use super::{BackupContext, Commit, orders::restore_job, restores_of, retired, workers};
 use crate::log::{
     command::{RecordKey, RecordValue},
     state::State,
@@ -80,7 +80,7 @@ pub(crate) fn has_data(report: &Report) -> bool {
 }
 
 /// Whether the set can do without the data of this tablet.
-pub(crate) fn may_replace(scene: &Scene<'_>, alias: &TabletAlias) -> Result<(), String> {
+pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Result<(), String> {
     let set = scene.set;
     let primary = set.primary.as_ref().and_then(|it| scene.answer(it));
     if !scene.is_stable() || primary.is_none_or(|it| it.serving != Some(set.epoch)) {
@@ -110,7 +110,7 @@ pub(crate) fn may_replace(scene: &Scene<'_>, alias: &TabletAlias) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let all = scene.state.restores.values().map(|it| &it.value);
     all.filter(|it| it.is_under_way())
         // Any replica set may record the failure of one that has nowhere to run.
@@ -134,7 +134,7 @@ pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
 }
 
 /// The progress of this replica set's restores that run on the tablets of another, under the ids of those restores.
-pub fn jobs_elsewhere(scene: &Scene<'_>) -> Vec<JobReport> {
+pub fn jobs_elsewhere(scene: &BackupContext<'_>) -> Vec<JobReport> {
     let job = |restore: &Restore| {
         let host = retired::host(scene.state, restore).filter(|it| **it != restore.set)?;
         let mut job = scene
@@ -147,11 +147,11 @@ pub fn jobs_elsewhere(scene: &Scene<'_>) -> Vec<JobReport> {
 }
 
 /// A commit, nothing yet, or why the restore has failed.
-type Step = Result<Option<Commit>, String>;
+type RestoreStep = Result<Option<Commit>, String>;
 
 /// What one worker has restored; None while it works.
 fn outcome<'a>(
-    scene: &Scene<'a>,
+    scene: &BackupContext<'a>,
     restore: &Restore,
     worker: &TabletAlias,
 ) -> Result<Option<&'a RestoreFacts>, String> {
@@ -164,7 +164,7 @@ fn outcome<'a>(
     }
 }
 
-fn done(scene: &Scene<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
+fn done(scene: &BackupContext<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
     let done = Restore {
         state: RestoreState::Done,
         facts: Some(facts.clone()),
@@ -177,7 +177,7 @@ fn done(scene: &Scene<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
     )
 }
 
-fn beside(scene: &Scene<'_>, restore: &Restore) -> Step {
+fn beside(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     if retired::shards(scene.state, restore).is_empty() {
         return Err("its keyspace was deleted".to_owned());
     }
@@ -215,7 +215,7 @@ fn beside(scene: &Scene<'_>, restore: &Restore) -> Step {
     }))
 }
 
-fn stage(scene: &Scene<'_>, restore: &Restore) -> Step {
+fn stage(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     let outcomes = restore.workers.iter().map(|it| outcome(scene, restore, it));
     let staged: Vec<_> = outcomes.collect::<Result<_, _>>()?;
     let reports: Option<Vec<&Report>> = restore.workers.iter().map(|it| scene.answer(it)).collect();
@@ -263,7 +263,11 @@ fn stage(scene: &Scene<'_>, restore: &Restore) -> Step {
 }
 
 /// The set forms again of the tablets that have the restored data. The others are deleted.
-fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<Commit, String> {
+fn begin_lineage(
+    scene: &BackupContext<'_>,
+    restore: Restore,
+    gtid: &GtidSet,
+) -> Result<Commit, String> {
     let (state, epoch) = (scene.state, restore.epoch);
     let what = format!(
         "starts lineage {epoch} of {} at GTID set {gtid}",
@@ -306,7 +310,7 @@ fn begin_lineage(scene: &Scene<'_>, restore: Restore, gtid: &GtidSet) -> Result<
     Ok(commit)
 }
 
-fn install(scene: &Scene<'_>, restore: &Restore) -> Step {
+fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     let facts = restore
         .facts
         .as_ref()

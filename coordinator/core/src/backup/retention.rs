@@ -8,7 +8,7 @@ use vt_proto::{
     backups::{Backup, BackupRules, BackupState},
 };
 
-use super::{Commit, Scene, calendar};
+use super::{BackupContext, Commit, calendar};
 use crate::log::command::RecordKey;
 
 /// So many of the newest proven backups stay, however old they are.
@@ -68,13 +68,13 @@ pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backu
 }
 
 /// From when on the archive is kept.
-pub fn log_from_ms(scene: &Scene<'_>) -> u64 {
+pub fn log_from_ms(scene: &BackupContext<'_>) -> u64 {
     let newest_ms = scene.newest_proven().map_or(0, Backup::time_ms);
     newest_ms.saturating_sub(scene.policy.rules.log_ms)
 }
 
 /// Deletes the record of the oldest restore that has ended, if there are too many.
-pub(crate) fn forget_restore(scene: &Scene<'_>) -> Option<Commit> {
+pub(crate) fn forget_restore(scene: &BackupContext<'_>) -> Option<Commit> {
     let ended = || scene.restores().filter(|it| !it.is_under_way());
     let oldest = ended().next().filter(|_| ended().count() > ENDED_MAX)?;
     let mut commit = scene.with_policy(|_| ());
@@ -85,7 +85,7 @@ pub(crate) fn forget_restore(scene: &Scene<'_>) -> Option<Commit> {
     Some(commit)
 }
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     if let Some(commit) = forget_restore(scene) {
         return Some(commit);
     }

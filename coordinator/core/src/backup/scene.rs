@@ -78,7 +78,7 @@ impl Commit {
 
 /// One replica set that is backed up.
 #[derive(Clone, Copy)]
-pub struct Scene<'a> {
+pub struct BackupContext<'a> {
     pub state: &'a State,
     pub members: &'a SetMembers,
     pub health: &'a Health,
@@ -88,7 +88,7 @@ pub struct Scene<'a> {
     pub now: Now,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> BackupContext<'a> {
     /// None where the set has no policy, or the policy's store was removed.
     pub fn of(
         state: &'a State,

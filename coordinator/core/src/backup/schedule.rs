@@ -5,7 +5,7 @@ use vt_proto::{
     backups::{Backup, BackupRules, BackupState, DAY_MS, HOUR_MS},
 };
 
-use super::{Commit, Scene};
+use super::{BackupContext, Commit};
 use crate::log::moves;
 
 /// After a backup or proof that was given up.
@@ -19,7 +19,7 @@ pub fn next_ms(rules: &BackupRules, after_ms: u64) -> Option<u64> {
     Some(after_ms + every - (after_ms + every - rules.at_ms % every) % every)
 }
 
-pub(super) fn decide(scene: &Scene<'_>) -> Option<Commit> {
+pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let rules = &scene.policy.rules;
     if !scene.is_stable() || scene.backups().any(Backup::is_under_way) {
         return None;

@@ -5,7 +5,7 @@ use vt_proto::{
     backups::{Backup, BackupState, CopyFacts, HOUR_MS},
 };
 
-use super::{Commit, Scene};
+use super::{BackupContext, Commit};
 use crate::log::command::RecordKey;
 
 /// So long no copy begins while unused objects are deleted. A copy might use one of them again.
@@ -33,7 +33,7 @@ pub enum Finding {
 }
 
 /// None where the records say so already, or do not allow it.
-pub fn note(scene: &Scene<'_>, finding: Finding) -> Option<Commit> {
+pub fn note(scene: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
     let known = |id: &str| scene.backups().find(|it| it.id == id).cloned();
     match finding {
         Finding::Present { id, .. } if known(&id).is_some() => None,

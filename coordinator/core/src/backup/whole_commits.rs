@@ -23,7 +23,7 @@ const CLOCK_DIFFERENCE_US_MAX: u64 = MARGIN_US / 2;
 const CLOCK_DIFFERENCE_US_USUAL: u64 = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum XaStep {
     Prepare {
         decider: ReplicaSetName,
     },
@@ -40,7 +40,7 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub id: CommitId,
-    pub step: Step,
+    pub step: XaStep,
     pub time_us: u64,
 }
 
@@ -48,9 +48,11 @@ impl Mark {
     /// The other replica sets that it names.
     pub fn sets(&self) -> &[ReplicaSetName] {
         match &self.step {
-            Step::Prepare { decider } | Step::Commit { decider } => std::slice::from_ref(decider),
-            Step::Decision { participants, .. } => participants,
-            Step::Rollback => &[],
+            XaStep::Prepare { decider } | XaStep::Commit { decider } => {
+                std::slice::from_ref(decider)
+            }
+            XaStep::Decision { participants, .. } => participants,
+            XaStep::Rollback => &[],
         }
     }
 }
@@ -137,16 +139,16 @@ fn traces(logs: &BTreeMap<ReplicaSetName, Log>) -> Vec<Trace<'_>> {
                     .map_or(mark.time_us, |it| it.min(mark.time_us)),
             );
             match &mark.step {
-                Step::Decision { participants, .. } => {
+                XaStep::Decision { participants, .. } => {
                     trace.decision = Some((set, at));
                     trace.participants = participants.iter().collect();
                 }
-                Step::Rollback => drop(trace.rollbacks.insert(set, at)),
-                Step::Prepare { decider } => {
+                XaStep::Rollback => drop(trace.rollbacks.insert(set, at)),
+                XaStep::Prepare { decider } => {
                     trace.decider = Some(decider);
                     trace.prepares.insert(set, at);
                 }
-                Step::Commit { decider } => {
+                XaStep::Commit { decider } => {
                     trace.decider = Some(decider);
                     trace.commits.insert(set, at);
                 }
@@ -198,7 +200,7 @@ fn drop_empty_branches(traces: &mut [Trace<'_>], logs: &BTreeMap<ReplicaSetName,
         let decision = &logs[decider].marks[at];
         trace.participants.retain(|set| {
             let lead_us = match decision.step {
-                Step::Decision {
+                XaStep::Decision {
                     has_receipts: true, ..
                 } => CLOCK_DIFFERENCE_US_MAX,
                 _ => *leads
@@ -294,20 +296,20 @@ mod tests {
         let (mut log, other) = (Log::default(), other.parse::<ReplicaSetName>().unwrap());
         for word in text.split(' ') {
             let step = match &word[..1] {
-                "P" => Step::Prepare {
+                "P" => XaStep::Prepare {
                     decider: other.clone(),
                 },
-                "R" => Step::Rollback,
+                "R" => XaStep::Rollback,
                 "+" => {
                     log.archived_until_us =
                         MARGIN_US + word[1..].parse::<u64>().unwrap() * 1_000_000;
                     continue;
                 }
-                kind @ ("D" | "E") => Step::Decision {
+                kind @ ("D" | "E") => XaStep::Decision {
                     has_receipts: kind == "D",
                     participants: vec![other.clone()],
                 },
-                "C" => Step::Commit {
+                "C" => XaStep::Commit {
                     decider: other.clone(),
                 },
                 _ => {

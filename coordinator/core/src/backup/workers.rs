@@ -7,7 +7,7 @@ use vt_proto::{
     topology::{Tablet, TabletKind},
 };
 
-use super::Scene;
+use super::BackupContext;
 
 /// A replica that lags more gives no copy.
 const LAG_MS_MAX: u64 = 60_000;
@@ -15,7 +15,7 @@ const LAG_MS_MAX: u64 = 60_000;
 const AT_ONCE_MAX: usize = 4;
 
 /// Smaller is better: `rdonly`, then replicas that no commit waits for, then ackers, the primary last.
-pub(super) fn rank(scene: &Scene<'_>, tablet: &Tablet) -> impl Ord + use<> {
+pub(super) fn rank(scene: &BackupContext<'_>, tablet: &Tablet) -> impl Ord + use<> {
     let alias = &tablet.alias;
     (
         scene.is_primary(alias),
@@ -26,12 +26,12 @@ pub(super) fn rank(scene: &Scene<'_>, tablet: &Tablet) -> impl Ord + use<> {
 }
 
 /// Whether the tablet's agent answers, and is of a version that has tasks.
-pub(super) fn takes_tasks(scene: &Scene<'_>, alias: &TabletAlias) -> bool {
+pub(super) fn takes_tasks(scene: &BackupContext<'_>, alias: &TabletAlias) -> bool {
     scene.answer(alias).is_some_and(|it| it.tasks.is_some())
 }
 
 /// Why a tablet must leave a backup to others, also one that it has begun.
-pub(super) fn is_needed(scene: &Scene<'_>, alias: &TabletAlias) -> Option<&'static str> {
+pub(super) fn is_needed(scene: &BackupContext<'_>, alias: &TabletAlias) -> Option<&'static str> {
     let awaits_copy = |alias| scene.answer(alias).is_some_and(|it| it.awaits_copy);
     if scene.state.drains.contains_key(alias) {
         Some("is drained")
@@ -48,7 +48,7 @@ pub(super) fn is_needed(scene: &Scene<'_>, alias: &TabletAlias) -> Option<&'stat
 
 /// Why a tablet cannot begin to work on a backup.
 pub(crate) fn unfit(
-    scene: &Scene<'_>,
+    scene: &BackupContext<'_>,
     backup: &Backup,
     alias: &TabletAlias,
 ) -> Option<&'static str> {
@@ -73,7 +73,10 @@ pub(crate) fn unfit(
 }
 
 /// The tablet that is to copy or verify, or why none can now.
-pub(super) fn choose<'a>(scene: &Scene<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
+pub(super) fn choose<'a>(
+    scene: &BackupContext<'a>,
+    backup: &Backup,
+) -> Result<&'a TabletAlias, String> {
     let state = scene.state;
     let workers = state
         .backups

@@ -38,7 +38,7 @@ pub use input::{
 pub use status::{MemberStatus, NodeStatus, Part};
 pub use transfer::{CHUNK_BYTES, SNAPSHOT_BYTES_MAX};
 
-use stall::Patience;
+use stall::DiskLatency;
 use transfer::{Receiver, Senders};
 use waiting::{Reads, Writes};
 
@@ -152,7 +152,7 @@ pub struct Member {
     heard_formats: BTreeMap<u64, u32>,
     /// Where others say that they are, as far as the records here do not know it.
     heard_addresses: BTreeMap<u64, String>,
-    patience: Patience,
+    patience: DiskLatency,
     disk_full: bool,
     /// Since it leads with a full disk.
     full_ticks: u32,
@@ -214,7 +214,7 @@ impl Member {
             lonely_ticks: 0,
             heard_formats: BTreeMap::new(),
             heard_addresses: BTreeMap::new(),
-            patience: Patience::default(),
+            patience: DiskLatency::default(),
             disk_full: false,
             full_ticks: 0,
             removed: false,

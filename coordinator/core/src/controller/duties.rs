@@ -19,7 +19,7 @@ use crate::{
         membership::{self, Registration},
         phase::revoking,
     },
-    intent::backups::Desk,
+    intent::backups::LeaderView,
     log::command::{Change, RecordKey, RecordValue},
     schema, workflow,
 };
@@ -69,13 +69,13 @@ impl Core {
     }
 
     /// What decisions about the backups of a replica set look at; None where it is not backed up.
-    pub fn backups(&self, set: &ReplicaSetName, now: Now) -> Option<backup::Scene<'_>> {
-        backup::Scene::of(&self.state, &self.members, &self.health, set, now)
+    pub fn backups(&self, set: &ReplicaSetName, now: Now) -> Option<backup::BackupContext<'_>> {
+        backup::BackupContext::of(&self.state, &self.members, &self.health, set, now)
     }
 
     /// What an operator's request about backups is checked against.
-    pub fn desk(&self, now: Now) -> Desk<'_> {
-        Desk {
+    pub fn desk(&self, now: Now) -> LeaderView<'_> {
+        LeaderView {
             state: &self.state,
             members: &self.members,
             health: &self.health,

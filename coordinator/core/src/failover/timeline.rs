@@ -24,14 +24,14 @@ pub const PHASES_MS: [EvidenceName; 5] = [
 
 /// Since when a record is as it is, as far as this leader has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct RecordAge {
     pub revision: Revision,
     pub since_ms: u64,
     /// Since when the answers show every acknowledged write of a revoked epoch.
     pub found_ms: Option<u64>,
 }
 
-impl Seen {
+impl RecordAge {
     /// Begins anew where the record is another one.
     pub fn look(&mut self, revision: Revision, now: Now) {
         if self.revision != revision {

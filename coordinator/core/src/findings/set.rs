@@ -11,13 +11,13 @@ use vt_proto::{
     topology::{Phase, ReplicaSet, Tablet},
 };
 
-use super::{About, Sight};
+use super::{About, ClusterView};
 use crate::backup::{self, Stocktaking};
 
 /// A write that takes longer is no slow one any more.
 const WRITES_WAIT_MS: u64 = 3_000;
 
-impl<'a> Sight<'a> {
+impl<'a> ClusterView<'a> {
     /// The ackers that hear their primary now.
     pub fn acknowledging(self, set: &'a ReplicaSet) -> impl Iterator<Item = &'a TabletAlias> {
         set.ackers.iter().filter(move |alias| {
@@ -42,7 +42,7 @@ impl<'a> Sight<'a> {
     }
 }
 
-pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
+pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'_>) {
     let (name, now_ms) = (&set.name, sight.status.now.unix_ms);
     let primary = set.primary.as_ref().and_then(|alias| sight.report(alias));
     let failure = primary.and_then(|it| it.write_probe.as_ref()?.failure.as_ref());
@@ -108,7 +108,7 @@ pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, about: &mut About<'_>) {
 }
 
 /// Routers go by the last report of each tablet, also of a silent one, and so does this.
-fn shared_account(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
+fn shared_account(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
     if sight.core.state().users.is_empty() {
         return;
     }
@@ -127,7 +127,7 @@ fn shared_account(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>
     }
 }
 
-fn versions(sight: Sight<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
+fn versions(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
     let versions = || {
         sight
             .tablets(name)
@@ -189,7 +189,7 @@ fn writes_wait(set: &ReplicaSet, failure: &WriteFailure, about: &mut About<'_>) 
 }
 
 pub(super) fn backups(
-    sight: Sight<'_>,
+    sight: ClusterView<'_>,
     name: &ReplicaSetName,
     stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
     about: &mut About<'_>,

@@ -9,11 +9,15 @@ use vt_proto::{
     wire::HostPart,
 };
 
-use super::Sight;
+use super::ClusterView;
 use crate::consensus::member::Part;
 
 /// Why not; empty if it may. None for a host that has no tablet and no coordinator.
-pub fn objections_to_stop(sight: Sight<'_>, host: &str, part: HostPart) -> Option<Vec<String>> {
+pub fn objections_to_stop(
+    sight: ClusterView<'_>,
+    host: &str,
+    part: HostPart,
+) -> Option<Vec<String>> {
     let (aliases, sets): (BTreeSet<_>, BTreeSet<_>) = sight
         .tablets_on(host)
         .map(|it| (&it.alias, &it.replica_set))
@@ -59,7 +63,7 @@ fn changing(set: &ReplicaSet) -> String {
 }
 
 fn objection_for_mysqld(
-    sight: Sight<'_>,
+    sight: ClusterView<'_>,
     set: &ReplicaSet,
     own: &BTreeSet<&TabletAlias>,
     host: &str,
@@ -84,7 +88,7 @@ fn objection_for_mysqld(
 
 /// A drained tablet may be stopped at any moment, and a drained primary takes one of the replicas as its successor.
 fn objection_for_drains(
-    sight: Sight<'_>,
+    sight: ClusterView<'_>,
     set: &ReplicaSet,
     own: &BTreeSet<&TabletAlias>,
 ) -> Option<String> {
@@ -103,7 +107,7 @@ fn objection_for_drains(
 
 /// mysqld keeps serving, but a failover needs the agent's answer. So the replica set must not be short of a tablet already.
 fn objection_for_agent(
-    sight: Sight<'_>,
+    sight: ClusterView<'_>,
     set: &ReplicaSet,
     own: &BTreeSet<&TabletAlias>,
 ) -> Option<String> {

@@ -7,7 +7,7 @@ use vt_proto::{
     topology::{Phase, ReplicaSet, Tablet},
 };
 
-use super::{About, Sight};
+use super::{About, ClusterView};
 
 /// As in docs/alerts.yml.
 const LAG_MS_MAX: u64 = 10_000;
@@ -15,7 +15,12 @@ const LAG_MS_MAX: u64 = 10_000;
 const LOCK_WAIT_MS_MAX: u64 = 10_000;
 const DISK_FREE_BYTES_MIN: u64 = 5_000_000_000;
 
-pub(super) fn look(sight: Sight<'_>, set: &ReplicaSet, tablet: &Tablet, about: &mut About<'_>) {
+pub(super) fn look(
+    sight: ClusterView<'_>,
+    set: &ReplicaSet,
+    tablet: &Tablet,
+    about: &mut About<'_>,
+) {
     let (alias, host) = (&tablet.alias, &tablet.mysql.host);
     if sight.core.state().drains.contains_key(alias) {
         about.add(

@@ -8,7 +8,7 @@ use vt_proto::{
 
 use super::{event, known_keyspace, list, missing, refuse, the_set};
 use crate::{
-    backup::{self, Commit, Scene, backups_of, restores_of, retired::is_deleted},
+    backup::{self, BackupContext, Commit, backups_of, restores_of, retired::is_deleted},
     event::Now,
     health::Health,
     log::{
@@ -25,7 +25,7 @@ const PERIOD_MS_MAX: u64 = 100 * 365 * DAY_MS;
 
 /// What the leader knows when an operator asks.
 #[derive(Clone, Copy)]
-pub struct Desk<'a> {
+pub struct LeaderView<'a> {
     pub state: &'a State,
     pub members: &'a SetMembers,
     pub health: &'a Health,
@@ -40,13 +40,13 @@ pub enum BackupChange {
     Delete { force: bool },
 }
 
-impl<'a> Desk<'a> {
+impl<'a> LeaderView<'a> {
     /// A replica set that is backed up, or was until it was deleted.
-    pub fn scene(&self, set: &ReplicaSetName) -> Result<Scene<'a>, Refusal> {
+    pub fn scene(&self, set: &ReplicaSetName) -> Result<BackupContext<'a>, Refusal> {
         if !is_deleted(self.state, set) {
             the_set(self.state, Some(set))?;
         }
-        match Scene::of(self.state, self.members, self.health, set, self.now) {
+        match BackupContext::of(self.state, self.members, self.health, set, self.now) {
             Some(scene) => Ok(scene),
             None => missing(format!(
                 "replica set {set} has no backups: see `vtctl backup create --help`"
@@ -296,7 +296,7 @@ impl<'a> Desk<'a> {
                 now,
             },
         ) = (self.policy(&set, None)?, *self);
-        let scene = Scene {
+        let scene = BackupContext {
             state,
             members,
             health,

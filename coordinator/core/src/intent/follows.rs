@@ -15,8 +15,8 @@ use vt_proto::{
 };
 
 use super::{
-    backups::Desk, check_new_name, command, delete_keyspace, event, list, missing, refuse, the_set,
-    whole,
+    backups::LeaderView, check_new_name, command, delete_keyspace, event, list, missing, refuse,
+    the_set, whole,
 };
 use crate::{
     failover::membership::forming_set,
@@ -32,7 +32,7 @@ use crate::{
 /// In MySQL's error 1045 for a login without a password.
 const NO_PASSWORD: &str = "(using password: NO)";
 
-impl<'a> Desk<'a> {
+impl<'a> LeaderView<'a> {
     /// Begins to follow; or, for the same server and dump, takes another login and how far the import is. The password is only checked:
     /// the command does not have it.
     pub fn follow(&self, asked: &Follow, request_id: &str) -> Result<Command, Refusal> {

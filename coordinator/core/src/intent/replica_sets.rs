@@ -9,7 +9,7 @@ use vt_proto::{
     workflow::{Phase, Workflow},
 };
 
-use super::{backups::Desk, event, list, refuse, the_set};
+use super::{backups::LeaderView, event, list, refuse, the_set};
 use crate::{
     backup::{Commit, backups_of, restores_of, retired},
     log::{
@@ -20,7 +20,7 @@ use crate::{
     workflow::{self, Situation},
 };
 
-impl Desk<'_> {
+impl LeaderView<'_> {
     pub fn delete_replica_set(&self, name: &ReplicaSetName) -> Result<Commit, Refusal> {
         let (state, key) = (self.state, RecordKey::ReplicaSet(name.clone()));
         let set = &the_set(state, Some(name))?.value;

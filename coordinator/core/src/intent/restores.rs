@@ -17,9 +17,9 @@ use vt_proto::{
 };
 
 pub use self::split::split_by_restore;
-use super::{backups::Desk, known_keyspace, list, missing, refuse, the_set};
+use super::{backups::LeaderView, known_keyspace, list, missing, refuse, the_set};
 use crate::{
-    backup::{self, Commit, Scene, calendar, retention, retired},
+    backup::{self, BackupContext, Commit, calendar, retention, retired},
     failover::restored,
     log::{command::RecordValue, moves, refusal::Refusal, state::State},
     workflow::history::{self, Layout, Switched},
@@ -124,7 +124,7 @@ impl Planned {
     }
 }
 
-impl<'a> Desk<'a> {
+impl<'a> LeaderView<'a> {
     /// The shards of a keyspace that is to be restored, on the replica sets that had them at this time. Without one: now.
     pub fn shards_at(
         &self,
@@ -158,7 +158,7 @@ impl<'a> Desk<'a> {
         &self,
         wish: &Wish,
         shards: &[Shard],
-    ) -> Result<Vec<(Scene<'a>, Vec<TabletAlias>)>, Refusal> {
+    ) -> Result<Vec<(BackupContext<'a>, Vec<TabletAlias>)>, Refusal> {
         let sets = match &wish.what {
             What::Side(side) => {
                 self.check_side(side)?;
@@ -377,7 +377,7 @@ fn recall_deleted_home(state: &State, shards: &mut [Shard], set: &ReplicaSetName
 }
 
 /// The tablets whose data are replaced.
-fn targets(scene: &Scene<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
+fn targets(scene: &BackupContext<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
     let targets = match &wish.what {
         What::Side(_) => Vec::new(),
         What::Tablet(alias) => backup::may_replace(scene, alias).map(|()| vec![alias.clone()])?,
@@ -398,7 +398,7 @@ fn targets(scene: &Scene<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
     Ok(targets)
 }
 
-fn whole_set(scene: &Scene<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
+fn whole_set(scene: &BackupContext<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
     let set = &scene.policy.set;
     let (present, absent): (Vec<_>, Vec<_>) = scene
         .tablets()

@@ -6,7 +6,7 @@ use vt_proto::{
     certificate::Certificate,
     epoch::Revision,
     ids::UserName,
-    user::{PasswordHashes, Place, Rights, User},
+    user::{GrantScope, PasswordHashes, Rights, User},
 };
 
 use super::{command, event, known_keyspace, missing, refuse};
@@ -29,8 +29,8 @@ pub const GRANTS_MAX: usize = 1_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alteration {
     pub password: Option<PasswordHashes>,
-    pub granted: Vec<(Place, Rights)>,
-    pub revoked: Vec<(Place, Rights)>,
+    pub granted: Vec<(GrantScope, Rights)>,
+    pub revoked: Vec<(GrantScope, Rights)>,
     /// `Some(None)`: no limit.
     pub connections_max: Option<Option<u32>>,
     /// The same.
@@ -49,8 +49,11 @@ fn check_format(state: &State) -> Result<(), Refusal> {
 }
 
 /// A keyspace that is misspelt would look like a right.
-fn check_places<'a>(state: &State, places: impl Iterator<Item = &'a Place>) -> Result<(), Refusal> {
-    let mut keyspaces = places.filter_map(Place::keyspace);
+fn check_places<'a>(
+    state: &State,
+    places: impl Iterator<Item = &'a GrantScope>,
+) -> Result<(), Refusal> {
+    let mut keyspaces = places.filter_map(GrantScope::keyspace);
     keyspaces.try_for_each(|name| known_keyspace(state, name).map(drop))
 }
 
@@ -67,7 +70,7 @@ fn check_bounds(user: &User) -> Result<(), Refusal> {
                 "admin cannot be granted on the table {place}: grant read,write,ddl there, or admin in its keyspace"
             ));
         }
-        if matches!(place, Place::Table(_, table) if table.to_lowercase().starts_with("_vitrail_"))
+        if matches!(place, GrantScope::Table(_, table) if table.to_lowercase().starts_with("_vitrail_"))
         {
             return refuse(format!(
                 "{place} is one of Vitrail's own tables: grant rights on the table that uses it"
@@ -96,7 +99,7 @@ fn known_user<'a>(state: &'a State, name: &UserName) -> Result<&'a Versioned<Use
 }
 
 /// As in `read,write in commerce; read in *`.
-fn in_words<'a>(grants: impl Iterator<Item = (&'a Place, &'a Rights)>) -> String {
+fn in_words<'a>(grants: impl Iterator<Item = (&'a GrantScope, &'a Rights)>) -> String {
     let words: Vec<String> = grants
         .map(|(place, rights)| format!("{rights} in {place}"))
         .collect();

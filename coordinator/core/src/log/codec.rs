@@ -2,13 +2,15 @@
 //! [`crate::log::format`]); a newer version is rejected with an error that names it.
 
 use prost::Message;
-use vt_proto::{convert::ConvertError, epoch::Revision, topology::ReplicaSet, user::Place, wire};
+use vt_proto::{
+    convert::ConvertError, epoch::Revision, topology::ReplicaSet, user::GrantScope, wire,
+};
 
 use crate::log::{
     command::{CHANGES_MAX, Change, Command, PROPOSAL_BYTES_MAX, RecordKey, RecordValue},
     format,
     refusal::Refusal,
-    requests::{Outcome, fingerprint},
+    requests::{CommandResult, fingerprint},
     state::{State, Versioned},
 };
 
@@ -75,7 +77,7 @@ pub(crate) fn has_wide_name(change: &Change) -> bool {
         (_, Some(RecordValue::User(user))) => user
             .grants
             .keys()
-            .filter_map(Place::keyspace)
+            .filter_map(GrantScope::keyspace)
             .any(|name| name.is_wide()),
         _ => false,
     }
@@ -278,7 +280,7 @@ fn state_from_wire(message: wire::StoredState) -> Result<State, ConvertError> {
     Ok(state)
 }
 
-fn request_to_wire((request_id, outcome): (&str, &Outcome)) -> wire::StoredRequest {
+fn request_to_wire((request_id, outcome): (&str, &CommandResult)) -> wire::StoredRequest {
     let mut stored = wire::StoredRequest {
         request_id: request_id.to_owned(),
         ..wire::StoredRequest::default()
@@ -308,7 +310,7 @@ fn request_to_wire((request_id, outcome): (&str, &Outcome)) -> wire::StoredReque
     stored
 }
 
-fn request_from_wire(stored: wire::StoredRequest) -> Result<(String, Outcome), ConvertError> {
+fn request_from_wire(stored: wire::StoredRequest) -> Result<(String, CommandResult), ConvertError> {
     let outcome = if let Some(conflict) = stored.conflict {
         Err(Refusal::Conflict {
             key: RecordKey::from_wire(conflict.key).map_err(|error| error.within("conflict"))?,

@@ -8,12 +8,12 @@ use vt_proto::epoch::Revision;
 use crate::log::refusal::Refusal;
 
 /// What a command came to.
-pub type Outcome = Result<Revision, Refusal>;
+pub type CommandResult = Result<Revision, Refusal>;
 
 /// Outcomes by request id, in order of application.
 #[derive(Clone, Debug, Default)]
 pub struct Requests {
-    order: VecDeque<(String, Outcome)>,
+    order: VecDeque<(String, CommandResult)>,
     /// Fingerprint and number of every id in `order`, and of no other: to find one, few texts are compared.
     index: BTreeSet<(u64, u64)>,
     /// The number of the oldest.
@@ -41,7 +41,7 @@ impl Requests {
     }
 
     /// What came of a request, if that is still known.
-    pub fn get(&self, id: &str) -> Option<&Outcome> {
+    pub fn get(&self, id: &str) -> Option<&CommandResult> {
         let print = fingerprint(id.as_bytes());
         let mut alike = self.index.range((print, 0)..=(print, u64::MAX));
         let found = alike.find_map(|(_, number)| {
@@ -52,13 +52,13 @@ impl Requests {
     }
 
     /// Oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Outcome)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &CommandResult)> {
         let each = self.order.iter();
         each.map(|(id, outcome)| (id.as_str(), outcome))
     }
 
     /// Remembers one more, and forgets the oldest ones beyond `max`. False, and nothing changes, if the id is known.
-    pub(crate) fn push(&mut self, id: String, outcome: Outcome, max: usize) -> bool {
+    pub(crate) fn push(&mut self, id: String, outcome: CommandResult, max: usize) -> bool {
         if self.get(&id).is_some() {
             return false;
         }

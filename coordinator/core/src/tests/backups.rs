@@ -15,9 +15,9 @@ use vt_proto::{
 
 use super::*;
 use crate::{
-    backup::{Commit, Finding, Scene, Stocktaking, retention::expired},
+    backup::{BackupContext, Commit, Finding, Stocktaking, retention::expired},
     intent::{
-        backups::{BackupChange, Desk},
+        backups::{BackupChange, LeaderView},
         restores::{Planned, What, Wish},
     },
     log::command::RecordValue,
@@ -66,7 +66,7 @@ impl Stage {
 
     fn wish(
         &mut self,
-        make: impl Fn(Desk<'_>) -> Result<Commit, Refusal>,
+        make: impl Fn(LeaderView<'_>) -> Result<Commit, Refusal>,
     ) -> Result<Revision, Refusal> {
         let commit = make(self.core.desk(self.now))?;
         self.submit(commit.into_command(&format!("wish-{}", self.index)))
@@ -78,7 +78,7 @@ impl Stage {
         self.pass(600, &[]);
     }
 
-    fn scene(&self) -> Scene<'_> {
+    fn scene(&self) -> BackupContext<'_> {
         self.core.backups(&set_name(0), self.now).unwrap()
     }
 

@@ -10,7 +10,7 @@ use vt_proto::{
 use super::*;
 use crate::{
     consensus::member::{MemberStatus, NodeStatus, Part},
-    findings::{Finding, Host, Hosts, Sight, findings, objections_to_stop},
+    findings::{ClusterView, Finding, Host, Hosts, findings, objections_to_stop},
 };
 
 /// Three coordinators, of which the last was heard so long ago.
@@ -46,7 +46,7 @@ fn found_with(
     hosts: &Hosts,
 ) -> String {
     let all = findings(
-        Sight {
+        ClusterView {
             core: &stage.core,
             status,
         },
@@ -158,7 +158,7 @@ fn behind_a_reader(waited_ms: u64, statements: u32) -> Vec<Finding> {
         }),
     }));
     stage.everybody_reports();
-    let sight = Sight {
+    let sight = ClusterView {
         core: &stage.core,
         status: &group(&stage, 0),
     };
@@ -295,7 +295,7 @@ fn a_silent_agent_is_no_dead_primary_and_a_new_leader_raises_no_alarm() {
 fn a_host_may_stop_while_others_carry_its_work() {
     let mut stage = Stage::stable(1);
     let may = |stage: &Stage, last_ms| {
-        let sight = Sight {
+        let sight = ClusterView {
             core: &stage.core,
             status: &group(stage, last_ms),
         };
@@ -312,7 +312,7 @@ fn a_host_may_stop_while_others_carry_its_work() {
 
 /// The tablets of which this part may stop.
 fn may_stop(stage: &Stage, part: HostPart) -> Vec<u32> {
-    let sight = Sight {
+    let sight = ClusterView {
         core: &stage.core,
         status: &group(stage, 0),
     };

@@ -35,7 +35,7 @@ impl Stage {
 
     fn at_desk(
         &mut self,
-        make: impl Fn(intent::backups::Desk<'_>, &str) -> Result<Command, Refusal>,
+        make: impl Fn(intent::backups::LeaderView<'_>, &str) -> Result<Command, Refusal>,
     ) -> Result<(), String> {
         let made = make(self.core.desk(self.now), &format!("asked-{}", self.index));
         let done = made.and_then(|command| self.submit(command));
@@ -152,7 +152,7 @@ fn the_primary_stays_until_every_tablet_has_the_dump() {
 #[test]
 fn a_set_with_keyspaces_never_follows_and_forgetting_leaves_none() {
     let mut stage = Stage::level();
-    let create = |desk: intent::backups::Desk<'_>, id: &str| {
+    let create = |desk: intent::backups::LeaderView<'_>, id: &str| {
         intent::create_keyspace(desk.state, &"live".parse().unwrap(), None, id, desk.now)
     };
     assert!(

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use vt_coordinator_core::{
-    backup::Scene,
+    backup::BackupContext,
     intent::{
-        backups::Desk,
+        backups::LeaderView,
         restores::{Planned, What, Wish, split_by_restore},
     },
     log::vschema,
@@ -171,7 +171,11 @@ impl Backups {
 }
 
 /// None in a cluster of one replica set.
-fn agreement(desk: Desk<'_>, scope: Scope, accepts_partial_commits: bool) -> Option<Agreement> {
+fn agreement(
+    desk: LeaderView<'_>,
+    scope: Scope,
+    accepts_partial_commits: bool,
+) -> Option<Agreement> {
     let policies = &desk.state.backup_policies;
     let scenes = policies.keys().filter_map(|it| desk.scene(it).ok());
     (desk.state.replica_sets.len().max(policies.len()) > 1).then(|| Agreement {
@@ -196,20 +200,20 @@ fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
 }
 
 /// Whether the set has a primary whose writes until `now_ms` are yet to be archived.
-fn is_behind(scene: &Scene<'_>, now_ms: u64) -> bool {
+fn is_behind(scene: &BackupContext<'_>, now_ms: u64) -> bool {
     let is_written = scene.policy.rules.archive && scene.set.primary.is_some();
     is_written && scene.archive().is_none_or(|it| it.fresh_ms < now_ms)
 }
 
 /// Whether the archive lacks so few of `wanted` that they may be write probes that wait.
-fn is_just_ahead(scene: &Scene<'_>, wanted: &GtidSet) -> bool {
+fn is_just_ahead(scene: &BackupContext<'_>, wanted: &GtidSet) -> bool {
     let lacking = scene
         .archive()
         .map(|it| wanted.subtract(&it.archived).count());
     lacking.is_some_and(|count| (1..=PROBES_MAX).contains(&count))
 }
 
-fn schemas(scene: &Scene<'_>, shards: &[Shard]) -> Vec<String> {
+fn schemas(scene: &BackupContext<'_>, shards: &[Shard]) -> Vec<String> {
     let here = shards
         .iter()
         .filter(|it| it.replica_set == scene.policy.set);

@@ -1,8 +1,8 @@
 //! Builds the API's view of a replica set's backups from records, reports and the leader's scan of the store.
 
 use vt_coordinator_core::{
-    backup::{self, Scene, Stocktaking, backups_of, retired::is_deleted},
-    intent::backups::Desk,
+    backup::{self, BackupContext, Stocktaking, backups_of, retired::is_deleted},
+    intent::backups::LeaderView,
     log::refusal::Refusal,
 };
 use vt_proto::{ids::ReplicaSetName, wire};
@@ -10,7 +10,7 @@ use vt_proto::{ids::ReplicaSetName, wire};
 use crate::stores::Stores;
 
 pub(super) fn all(
-    desk: Desk<'_>,
+    desk: LeaderView<'_>,
     stores: &Stores,
     set: &str,
 ) -> Result<wire::GetBackupsResponse, Refusal> {
@@ -46,7 +46,7 @@ pub(super) fn all(
 }
 
 /// Of one replica set that is backed up.
-pub fn of_set(scene: &Scene<'_>, stock: &Stocktaking) -> wire::SetBackups {
+pub fn of_set(scene: &BackupContext<'_>, stock: &Stocktaking) -> wire::SetBackups {
     // The store may still hold older copies that are damaged or about to be deleted.
     let usable = scene
         .backups()

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use vt_proto::{
     certificate::Certificate,
     ids::NameError,
-    user::{Place, Rights},
+    user::{GrantScope, Rights},
     wire::{
         ChangeUserRequest, CreateUserRequest, DropUserRequest, Grant, ListUsersRequest,
         WriteResponse,
@@ -59,7 +59,7 @@ pub enum Command {
         name: String,
         /// Rights to grant, as in read,write:commerce, read:commerce.orders or read:*; may be given several times
         #[arg(long, value_name = "RIGHTS:KEYSPACE", value_parser = grant)]
-        grant: Vec<(Place, Rights)>,
+        grant: Vec<(GrantScope, Rights)>,
         /// The maximum number of connections per router [default: no per-user limit]
         #[arg(long, value_name = "NUMBER")]
         max_connections: Option<u32>,
@@ -130,14 +130,16 @@ pub enum Command {
     },
 }
 
-fn grant(text: &str) -> Result<(Place, Rights), String> {
+fn grant(text: &str) -> Result<(GrantScope, Rights), String> {
     let (rights, place) = text
         .split_once(':')
         .ok_or("write rights and keyspace, as in read,write:commerce")?;
     let rights = rights
         .parse::<Rights>()
         .map_err(|error| error.to_string())?;
-    let place = place.parse::<Place>().map_err(|error| error.to_string())?;
+    let place = place
+        .parse::<GrantScope>()
+        .map_err(|error| error.to_string())?;
     Ok((place, rights))
 }
 
@@ -150,8 +152,8 @@ fn certificate(text: &str) -> Result<String, NameError> {
 }
 
 /// Several for the same keyspace are one.
-fn messages(grants: Vec<(Place, Rights)>) -> Vec<Grant> {
-    let mut all = std::collections::BTreeMap::<Place, Rights>::new();
+fn messages(grants: Vec<(GrantScope, Rights)>) -> Vec<Grant> {
+    let mut all = std::collections::BTreeMap::<GrantScope, Rights>::new();
     for (place, rights) in grants {
         let held = all.entry(place).or_default();
         *held = held.with(rights);
@@ -265,7 +267,7 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
             rights,
             keyspace,
         } => {
-            let keyspace: Place = parsed(&keyspace.name()?)?;
+            let keyspace: GrantScope = parsed(&keyspace.name()?)?;
             request.granted = messages(vec![(keyspace.clone(), rights)]);
             request.name = name;
             format!("was granted {rights} in {keyspace}")
@@ -275,7 +277,7 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
             rights,
             keyspace,
         } => {
-            let keyspace: Place = parsed(&keyspace.name()?)?;
+            let keyspace: GrantScope = parsed(&keyspace.name()?)?;
             request.revoked = messages(vec![(keyspace.clone(), rights)]);
             request.name = name;
             format!("no longer has {rights} in {keyspace}")

@@ -39,12 +39,12 @@ const GTIDS: [&str; 5] = [
 
 /// The moment of a dump, in both forms.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Made {
+pub struct DumpPosition {
     pub file: Option<Position>,
     pub gtids: Option<Position>,
 }
 
-impl Made {
+impl DumpPosition {
     /// Of a dump's files or folder. Files that were made at different moments are no dump to follow from.
     pub fn of(paths: &[PathBuf]) -> anyhow::Result<Self> {
         let mut found = None;
@@ -142,7 +142,7 @@ mod tests {
                 r#"{{"binlogFile": "log.000002", "binlogPosition": 157, "gtidExecutedInconsistent": {inconsistent}, "consistent": {consistent}}}"#
             );
             fs::write(folder.path().join("@.json"), &notes).unwrap();
-            let made = Made::of(&[folder.path().to_owned()]);
+            let made = DumpPosition::of(&[folder.path().to_owned()]);
             assert_eq!(made.is_ok(), consistent && !inconsistent, "{notes}");
         }
     }
@@ -185,7 +185,7 @@ mod tests {
                 ("", ""),
             ),
         ] {
-            let made = Made::read(&uuids(text));
+            let made = DumpPosition::read(&uuids(text));
             let shown = |it: Option<Position>| it.map(|it| it.to_string()).unwrap_or_default();
             assert_eq!(
                 (shown(made.file), shown(made.gtids)),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use vt_proto::{
-    user::{Place, Rights},
+    user::{GrantScope, Rights},
     wire,
 };
 
@@ -39,7 +39,7 @@ impl From<wire::UserView> for User {
 pub fn grants(messages: Vec<wire::Grant>) -> BTreeMap<String, String> {
     let entry = |grant: wire::Grant| {
         let given = grant.keyspace.clone();
-        match <(Place, Rights)>::try_from(grant) {
+        match <(GrantScope, Rights)>::try_from(grant) {
             Ok((place, rights)) => (place.to_string(), rights.to_string()),
             Err(error) => (given, error.to_string()),
         }

@@ -136,7 +136,7 @@ pub enum MoveTables {
         _ignored: Ignored,
     },
     #[command(flatten)]
-    Step(Step),
+    Step(WorkflowCommand),
 }
 
 #[derive(Debug, Subcommand)]
@@ -157,11 +157,12 @@ pub enum Reshard {
         _ignored: Ignored,
     },
     #[command(flatten)]
-    Step(Step),
+    Step(WorkflowCommand),
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Step {
+#[deprecated(note = "RENAME Step WorkflowCommand")]
+pub enum WorkflowCommand {
     /// Switch reads and writes together, if the tablet types include the primary
     #[command(name = "switchtraffic", alias = "SwitchTraffic")]
     Switch(Traffic),

@@ -2,7 +2,9 @@
 
 use clap::Subcommand;
 
-use super::arguments::{Command, Diff, MoveTables, Named, Reshard, Step, Traffic, Workflow};
+use super::arguments::{
+    Command, Diff, MoveTables, Named, Reshard, Traffic, Workflow, WorkflowCommand,
+};
 use crate::{
     failure::{Failure, Kind},
     output,
@@ -40,13 +42,13 @@ impl<A: Subcommand> Named<A> {
         of(&[words, &options].concat(), more)
     }
 
-    fn step(&self, step: &Step) -> Words {
+    fn step(&self, step: &WorkflowCommand) -> Words {
         let (verb, traffic) = match step {
-            Step::Switch(traffic) => ("switch", Some(traffic)),
-            Step::Reverse(traffic) => ("back", Some(traffic)),
-            Step::Complete => ("complete", None),
-            Step::Cancel => ("cancel", None),
-            Step::Show => return Ok(None),
+            WorkflowCommand::Switch(traffic) => ("switch", Some(traffic)),
+            WorkflowCommand::Reverse(traffic) => ("back", Some(traffic)),
+            WorkflowCommand::Complete => ("complete", None),
+            WorkflowCommand::Cancel => ("cancel", None),
+            WorkflowCommand::Show => return Ok(None),
         };
         match traffic {
             Some(Traffic { dry_run: true, .. }) => of(&["workflow", "show", self.name()?], []),

@@ -69,7 +69,7 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
         return Ok(Reach::One(&place.name));
     };
     let shards: Vec<&str> = place.shards.iter().map(|it| &it.schema[..]).collect();
-    let home = catalogue::Place {
+    let home = catalogue::AnsweringShard {
         keyspace: &place.name,
         schema: shards[0],
         shards: &shards,

@@ -21,14 +21,14 @@ use tokio::{
 const ENDLESS: i64 = i64::MAX / 2;
 
 /// Passes on what comes, until it breaks.
-pub struct Line {
+pub struct Proxy {
     /// Where the replica connects.
     pub port: u16,
     left: Arc<AtomicI64>,
     task: JoinHandle<()>,
 }
 
-impl Line {
+impl Proxy {
     /// To a source on this machine.
     pub async fn to(source_port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -48,7 +48,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for Proxy {
     fn drop(&mut self) {
         self.task.abort();
     }

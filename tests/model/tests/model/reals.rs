@@ -24,17 +24,18 @@ use vt_agent::{
     },
     replication::{
         accounts, control, fence, semisync, source,
-        status::{Interest, Known, observe},
+        status::{Interest, PreviousPoll, observe},
     },
 };
 use vt_agent_core::{Action, Server};
 use vt_kit::mysqld::template_dir;
 use vt_proto::{epoch::Epoch, gtid::GtidSet, topology::Endpoint};
 use vt_sim::failover::script::{
-    Answer, FIRST_ROW, Looks, Seen, Sight, Step, account, alias, endpoint, name,
+    Answer, FIRST_ROW, Observation, ScriptStep, ServerState, ServerStatus, account, alias,
+    endpoint, name,
 };
 
-use super::line::Line;
+use super::line::Proxy;
 
 /// A slow machine starts a server within this; everything else is faster.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -64,7 +65,7 @@ struct Real {
 /// The servers, the lines between them by replica and source, and the writes of their clients.
 pub struct Reals {
     servers: Vec<Real>,
-    lines: Vec<Vec<Line>>,
+    lines: Vec<Vec<Proxy>>,
     writes: Vec<Option<JoinHandle<Answer>>>,
     answers: Vec<Answer>,
 }
@@ -271,7 +272,7 @@ impl Real {
             ackers: true,
             ..Interest::default()
         };
-        let server = observe(conn, &interest, &user, &mut Known::default()).await;
+        let server = observe(conn, &interest, &user, &mut PreviousPoll::default()).await;
         let server = server.map_err(|error| error.to_string())?;
         let clients = "SELECT variable_value FROM performance_schema.global_status \
              WHERE variable_name = 'Rpl_semi_sync_source_clients'";
@@ -310,7 +311,7 @@ impl Reals {
         for _ in 0..count {
             let mut of_replica = Vec::new();
             for source in &servers {
-                let line = Line::to(source.settings.port).await;
+                let line = Proxy::to(source.settings.port).await;
                 of_replica.push(line.expect("a line"));
             }
             lines.push(of_replica);
@@ -354,36 +355,36 @@ impl Reals {
     }
 
     /// Whether it was refused.
-    pub async fn take(&mut self, step: &Step) -> bool {
+    pub async fn take(&mut self, step: &ScriptStep) -> bool {
         match *step {
-            Step::Do(server, ref action) => {
+            ScriptStep::Do(server, ref action) => {
                 let source = self.address(server, action);
                 return !self.servers[server].act(action, source).await;
             }
-            Step::StopApplier(server) => {
+            ScriptStep::StopApplier(server) => {
                 let (conn, _) = self.servers[server].admin.as_mut().expect("it runs");
                 let stop = conn.execute_within("STOP REPLICA SQL_THREAD", PATIENCE);
                 return stop.await.is_err();
             }
-            Step::Write(server) => self.write(server, 1).await,
-            Step::WriteHalf(server, replica) => {
+            ScriptStep::Write(server) => self.write(server, 1).await,
+            ScriptStep::WriteHalf(server, replica) => {
                 self.lines[replica][server].break_after(HALF_BYTES);
                 self.write(server, PARTS).await;
             }
-            Step::Mend(server, replica) => self.lines[replica][server].mend(),
-            Step::Kill(server) => self.servers[server].kill(),
-            Step::LosePower(server) => self.servers[server].lose_power().await,
-            Step::CutTail(server, keeper) => {
+            ScriptStep::Mend(server, replica) => self.lines[replica][server].mend(),
+            ScriptStep::Kill(server) => self.servers[server].kill(),
+            ScriptStep::LosePower(server) => self.servers[server].lose_power().await,
+            ScriptStep::CutTail(server, keeper) => {
                 let kept = self.servers[keeper].observe().await;
                 let kept: GtidSet = kept.expect("an answer").0.received;
                 let real = &self.servers[server];
                 let cut = rewind(real.layout(), &real.binaries, &kept, Epoch(1)).await;
                 return cut.is_err();
             }
-            Step::Start(server) => self.servers[server].start().await,
-            Step::Freeze(server) | Step::Thaw(server) => {
+            ScriptStep::Start(server) => self.servers[server].start().await,
+            ScriptStep::Freeze(server) | ScriptStep::Thaw(server) => {
                 let real = &mut self.servers[server];
-                real.frozen = matches!(step, Step::Freeze(_));
+                real.frozen = matches!(step, ScriptStep::Freeze(_));
                 real.signal(match real.frozen {
                     true => Signal::SIGSTOP,
                     false => Signal::SIGCONT,
@@ -418,7 +419,7 @@ impl Reals {
         self.answers.push(Answer::Waits);
     }
 
-    async fn look(&mut self, refused: bool) -> Sight {
+    async fn look(&mut self, refused: bool) -> Observation {
         for (write, answer) in self.writes.iter_mut().zip(&mut self.answers) {
             if let Some(ended) = write.take_if(|write| write.is_finished()) {
                 *answer = ended.await.expect("a write does not panic");
@@ -428,27 +429,27 @@ impl Reals {
         for index in 0..self.servers.len() {
             let real = &mut self.servers[index];
             let seen = match &real.admin {
-                None => Seen::Down,
-                Some(_) if real.frozen => Seen::Frozen,
+                None => ServerState::Down,
+                Some(_) if real.frozen => ServerState::Frozen,
                 Some(_) => match real.observe().await {
                     Ok(observed) => self.describe(observed),
                     Err(error) => {
                         println!("{}: {error}", name(index, 1));
                         real.log_in().await;
-                        Seen::Down
+                        ServerState::Down
                     }
                 },
             };
             servers.push(seen);
         }
-        Sight {
+        Observation {
             refused,
             servers,
             answers: self.answers.clone(),
         }
     }
 
-    fn describe(&self, (server, clients, rows): (Server, usize, Vec<u64>)) -> Seen {
+    fn describe(&self, (server, clients, rows): (Server, usize, Vec<u64>)) -> ServerState {
         let named = |mut text: String| {
             for real in &self.servers {
                 for (generation, uuid) in (1..).zip(&real.uuids) {
@@ -457,7 +458,7 @@ impl Reals {
             }
             text
         };
-        let mut looks = Looks::of(&server, clients, rows, named);
+        let mut looks = ServerStatus::of(&server, clients, rows, named);
         if let Some(link) = &mut looks.link {
             let mut lines = self.lines.iter();
             let source = lines.find_map(|lines| {
@@ -466,11 +467,11 @@ impl Reals {
             });
             link.source_port = endpoint(source.expect("a source of this script")).port;
         }
-        Seen::Up(Box::new(looks))
+        ServerState::Up(Box::new(looks))
     }
 
     /// Looks until it sees what is expected, several times in a row; or returns what it sees at last.
-    pub async fn settle(&mut self, refused: bool, expected: &Sight) -> Sight {
+    pub async fn settle(&mut self, refused: bool, expected: &Observation) -> Observation {
         let deadline = Instant::now() + PATIENCE / 4;
         let mut agreeing = 0;
         loop {

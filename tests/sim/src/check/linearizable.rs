@@ -14,7 +14,7 @@ mod search;
 
 pub use history::{Answer, Call, Change, History, Operation, OperationId};
 
-use model::Step;
+use model::PlacedOperation;
 use search::{Furthest, Searched};
 
 /// States that the search may remember for one partition before it gives up: some seconds and some hundred megabytes.
@@ -49,7 +49,7 @@ pub fn check(history: &History) -> Result<(), Failure> {
 pub fn check_within(history: &History, states_max: usize) -> Result<(), Failure> {
     for partition in partitions(history) {
         let names = records_of(&partition);
-        let steps = partition.iter().map(|o| Step::of(o, &names));
+        let steps = partition.iter().map(|o| PlacedOperation::of(o, &names));
         let steps = model::put_together(steps.collect());
         match search::search(&steps, names.len(), states_max) {
             Searched::Found => {}
@@ -120,7 +120,11 @@ fn records_of<'a>(partition: &[&'a Operation]) -> Vec<&'a str> {
 }
 
 /// The partition as it was known when `answers` of its operations had been answered: what was open then is open here.
-fn prefix<'a>(partition: &[&'a Operation], names: &[&str], answers: usize) -> Vec<Step<'a>> {
+fn prefix<'a>(
+    partition: &[&'a Operation],
+    names: &[&str],
+    answers: usize,
+) -> Vec<PlacedOperation<'a>> {
     let mut times: Vec<u64> = partition.iter().filter_map(|o| o.answered()).collect();
     times.sort_unstable();
     let end = times
@@ -129,8 +133,8 @@ fn prefix<'a>(partition: &[&'a Operation], names: &[&str], answers: usize) -> Ve
         .unwrap_or(u64::MAX);
     let begun = partition.iter().filter(|o| o.called <= end);
     let steps = begun.filter_map(|o| match o.answered() {
-        Some(at) if at <= end => Some(Step::of(o, names)),
-        _ => Step::open(o, names),
+        Some(at) if at <= end => Some(PlacedOperation::of(o, names)),
+        _ => PlacedOperation::open(o, names),
     });
     model::put_together(steps.collect())
 }
@@ -156,7 +160,7 @@ fn explain(partition: &[&Operation], states_max: usize) -> Failure {
     Failure::NotLinearizable(tell(&names, &steps, &furthest))
 }
 
-fn tell(names: &[&str], steps: &[Step<'_>], furthest: &Furthest<'_>) -> String {
+fn tell(names: &[&str], steps: &[PlacedOperation<'_>], furthest: &Furthest<'_>) -> String {
     let answered = |o: &&Operation| o.answered().unwrap_or(u64::MAX);
     let known = steps
         .iter()

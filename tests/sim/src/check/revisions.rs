@@ -7,7 +7,7 @@ use super::Violation;
 
 /// When something was asked and answered, and the place in the log from which it was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct TimedAnswer {
     pub called: u64,
     pub answered: u64,
     /// The revision of a write, the applied index of a linearizable read.
@@ -16,7 +16,7 @@ pub struct Seen {
 }
 
 /// Every write has a revision of its own; whatever begins after an answer stands behind it in the log.
-pub fn check(all: &[Seen]) -> Result<(), Violation> {
+pub fn check(all: &[TimedAnswer]) -> Result<(), Violation> {
     let mut by_revision = BTreeMap::new();
     for seen in all.iter().filter(|seen| seen.is_write) {
         if let Some(other) = by_revision.insert(seen.index, seen) {
@@ -26,12 +26,12 @@ pub fn check(all: &[Seen]) -> Result<(), Violation> {
             ));
         }
     }
-    let mut answers: Vec<&Seen> = all.iter().collect();
+    let mut answers: Vec<&TimedAnswer> = all.iter().collect();
     answers.sort_by_key(|seen| seen.answered);
-    let mut calls: Vec<&Seen> = all.iter().collect();
+    let mut calls: Vec<&TimedAnswer> = all.iter().collect();
     calls.sort_by_key(|seen| seen.called);
     let mut answered = answers.into_iter().peekable();
-    let mut highest: Option<&Seen> = None;
+    let mut highest: Option<&TimedAnswer> = None;
     for seen in calls {
         while let Some(earlier) = answered.next_if(|earlier| earlier.answered < seen.called) {
             if highest.is_none_or(|highest| earlier.index > highest.index) {
@@ -60,13 +60,13 @@ mod tests {
 
     #[test]
     fn places_in_the_log_follow_true_time() {
-        let write = |called, answered, index| Seen {
+        let write = |called, answered, index| TimedAnswer {
             called,
             answered,
             index,
             is_write: true,
         };
-        let read = |called, answered, index| Seen {
+        let read = |called, answered, index| TimedAnswer {
             called,
             answered,
             index,

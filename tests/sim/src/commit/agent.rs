@@ -11,7 +11,7 @@ use vt_proto::{
 
 use super::{
     Sabotage,
-    server::{Entry, Pending, Place, SETS, Shared, index, name},
+    server::{Entry, Pending, SETS, SetEpoch, Shared, index, name},
 };
 
 /// The row by which a primary proves that it still is one.
@@ -32,7 +32,7 @@ struct Cleaning {
 }
 
 pub struct Agent {
-    pub place: Place,
+    pub place: SetEpoch,
     /// The epoch of each replica set, as far as it has heard.
     pub routing: [usize; SETS],
     watch: Watch,
@@ -41,7 +41,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    pub fn new(place: Place, routing: [usize; SETS]) -> Self {
+    pub fn new(place: SetEpoch, routing: [usize; SETS]) -> Self {
         Self {
             place,
             routing,

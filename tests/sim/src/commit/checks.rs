@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
-use vt_agent_core::atomic_commit::Outcome;
-use vt_coordinator_core::backup::whole_commits::{Cut, Log, MARGIN_US, Mark, Step, cuts};
+use vt_agent_core::atomic_commit::CommitOutcome;
+use vt_coordinator_core::backup::whole_commits::{Cut, Log, MARGIN_US, Mark, XaStep, cuts};
 use vt_proto::atomic_commit::CommitId;
 
 use super::{
@@ -40,9 +40,9 @@ pub fn at_end(shared: &mut Shared, transfers: &[Transfer]) -> Result<(), Violati
     for transfer in transfers {
         let is_there = contents[&transfer.writers[0]].contains(&transfer.id);
         let wrong = if is_there {
-            Outcome::RolledBack
+            CommitOutcome::RolledBack
         } else {
-            Outcome::Committed
+            CommitOutcome::Committed
         };
         if transfer.told == Some(wrong) {
             return Err(format!(
@@ -61,17 +61,17 @@ fn marks(shared: &mut Shared, set: usize, archived_ms: u64) -> Vec<(Mark, Option
     let archived = log.iter().take_while(|it| it.0 <= archived_ms);
     let marks = archived.filter_map(|(time_ms, entry)| {
         let (id, step, has_rows) = match entry.clone() {
-            Entry::Prepare(id, set) => (id, Step::Prepare { decider: name(set) }, false),
-            Entry::End(id, set, true) => (id, Step::Commit { decider: name(set) }, true),
+            Entry::Prepare(id, set) => (id, XaStep::Prepare { decider: name(set) }, false),
+            Entry::End(id, set, true) => (id, XaStep::Commit { decider: name(set) }, true),
             Entry::Decision(id, participants, has_rows) => (
                 id,
-                Step::Decision {
+                XaStep::Decision {
                     participants,
                     has_receipts: true,
                 },
                 has_rows,
             ),
-            Entry::End(id, _, false) => (id, Step::Rollback, false),
+            Entry::End(id, _, false) => (id, XaStep::Rollback, false),
             Entry::Asked(_) | Entry::Delete(_) => return None,
         };
         let time_us = MARGIN_US + (time_ms + ahead_ms) * 1000;
@@ -130,8 +130,8 @@ pub fn restore(
         let mut prepared = BTreeSet::new();
         for Mark { id, step, .. } in applied.iter().map(|it| &marks[*it]) {
             match step {
-                Step::Prepare { .. } => drop(prepared.insert(id)),
-                Step::Commit { .. } | Step::Rollback if !prepared.remove(id) => {
+                XaStep::Prepare { .. } => drop(prepared.insert(id)),
+                XaStep::Commit { .. } | XaStep::Rollback if !prepared.remove(id) => {
                     return Err(format!(
                         "5: the restore of {set} ends {id:?} without its prepare"
                     ));

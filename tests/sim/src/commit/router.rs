@@ -2,26 +2,26 @@
 
 use rand::{RngExt, seq::SliceRandom};
 use vt_agent_core::atomic_commit::{
-    Action, Outcome, Participant, Protocol, Round, after_failure, protocol,
+    Action, CommitOutcome, Participant, Protocol, Round, after_failure, protocol,
 };
 use vt_proto::{atomic_commit::CommitId, ids::ReplicaSetName};
 
 use super::{
     Sabotage,
-    server::{Entry, Pending, Place, SETS, Shared, name},
+    server::{Entry, Pending, SETS, SetEpoch, Shared, name},
 };
 
 pub struct Transfer {
     pub id: CommitId,
     pub writers: Vec<usize>,
     /// What its client has heard. `None`: the commit is under way.
-    pub told: Option<Outcome>,
-    places: Vec<Place>,
+    pub told: Option<CommitOutcome>,
+    places: Vec<SetEpoch>,
     rounds: Vec<Round>,
     prepared_at: Vec<ReplicaSetName>,
     /// The steps of this round that have not ended.
     running: Vec<(usize, Action, Option<Pending>)>,
-    failure: Option<Outcome>,
+    failure: Option<CommitOutcome>,
 }
 
 impl Transfer {
@@ -59,7 +59,7 @@ impl Transfer {
         if self.running.is_empty() {
             match (self.failure, self.rounds.pop()) {
                 (Some(outcome), _) => self.end(outcome, shared),
-                (None, None) => self.end(Outcome::Committed, shared),
+                (None, None) => self.end(CommitOutcome::Committed, shared),
                 (None, Some(round)) => {
                     self.running = round.iter().map(|it| (it.0, it.1, None)).collect()
                 }
@@ -110,17 +110,17 @@ impl Transfer {
     }
 
     /// Also when the router dies, which its client takes for [`Outcome::Unknown`].
-    pub fn end(&mut self, outcome: Outcome, shared: &mut Shared) {
+    pub fn end(&mut self, outcome: CommitOutcome, shared: &mut Shared) {
         shared.note(|| format!("the client of {:?} hears {outcome:?}", self.id));
         for place in &self.places {
             let server = shared.at(*place);
-            if outcome == Outcome::RolledBack && !server.is_down && server.can_end(self.id) {
+            if outcome == CommitOutcome::RolledBack && !server.is_down && server.can_end(self.id) {
                 shared.write(*place, Entry::End(self.id, self.places[0].0, false));
             }
             shared.at(*place).disconnect(self.id);
         }
-        shared.seen.committed += usize::from(outcome == Outcome::Committed);
-        shared.seen.unknown += usize::from(outcome == Outcome::Unknown);
+        shared.seen.committed += usize::from(outcome == CommitOutcome::Committed);
+        shared.seen.unknown += usize::from(outcome == CommitOutcome::Unknown);
         self.told = Some(outcome);
     }
 }

@@ -110,9 +110,9 @@ impl Server {
 }
 
 /// A replica set and an epoch.
-pub type Place = (usize, usize);
+pub type SetEpoch = (usize, usize);
 /// A write that waits for its acknowledgement.
-pub type Pending = (Place, usize);
+pub type Pending = (SetEpoch, usize);
 
 pub struct Shared {
     pub rng: StdRng,
@@ -124,11 +124,11 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn at(&mut self, (set, epoch): Place) -> &mut Server {
+    pub fn at(&mut self, (set, epoch): SetEpoch) -> &mut Server {
         &mut self.sets[set][epoch]
     }
 
-    pub fn primary(&self, set: usize) -> Place {
+    pub fn primary(&self, set: usize) -> SetEpoch {
         (set, self.sets[set].len() - 1)
     }
 
@@ -138,7 +138,7 @@ impl Shared {
         }
     }
 
-    pub fn write(&mut self, place: Place, entry: Entry) -> Pending {
+    pub fn write(&mut self, place: SetEpoch, entry: Entry) -> Pending {
         self.note(|| format!("{place:?} logs {entry:?}"));
         let now_ms = self.now_ms;
         let log = &mut self.at(place).log;

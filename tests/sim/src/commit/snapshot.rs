@@ -7,7 +7,7 @@ use vt_proto::atomic_commit::CommitId;
 
 use super::{
     Sabotage,
-    server::{Place, SETS, Shared},
+    server::{SETS, SetEpoch, Shared},
 };
 
 const WAIT_MS_MAX: u64 = 2_000;
@@ -15,8 +15,8 @@ const WAIT_MS_MAX: u64 = 2_000;
 /// The transfers whose rows each replica set has.
 pub type Contents = BTreeMap<usize, BTreeSet<CommitId>>;
 
-pub struct Reader {
-    places: Vec<Place>,
+pub struct SnapshotReader {
+    places: Vec<SetEpoch>,
     since_ms: u64,
     locked: usize,
     settled: usize,
@@ -24,7 +24,7 @@ pub struct Reader {
     contents: Contents,
 }
 
-impl Reader {
+impl SnapshotReader {
     pub fn begin(shared: &mut Shared) -> Self {
         let left_out = shared.rng.random_range(0..=SETS);
         Self {

@@ -1,7 +1,7 @@
 //! Draws the faults of a seed, and lets one actor after the other take a step.
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use vt_agent_core::atomic_commit::Outcome as Told;
+use vt_agent_core::atomic_commit::CommitOutcome as Told;
 use vt_proto::atomic_commit::CommitId;
 
 use super::{
@@ -10,9 +10,9 @@ use super::{
     checks,
     router::Transfer,
     server::{SETS, Server, Shared},
-    snapshot::Reader,
+    snapshot::SnapshotReader,
 };
-use crate::{check::Violation, stories::Outcome};
+use crate::{check::Violation, stories::RunResult};
 
 const STEP_MS: u64 = 2;
 /// Transfers begin and faults happen until then.
@@ -54,11 +54,11 @@ struct World {
     shared: Shared,
     agents: Vec<Agent>,
     transfers: Vec<Transfer>,
-    reader: Option<Reader>,
+    reader: Option<SnapshotReader>,
     routing_from_ms: u64,
 }
 
-pub fn run(plan: &Plan) -> Outcome<Seen> {
+pub fn run(plan: &Plan) -> RunResult<Seen> {
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let faults = schedule(&mut rng);
     let mut world = World {
@@ -88,7 +88,7 @@ pub fn run(plan: &Plan) -> Outcome<Seen> {
             (0..faults.len()).filter(happens).map(|it| faults[it]),
         ))
         .err();
-    Outcome {
+    RunResult {
         healed_in_ms: violation.is_none().then(|| world.shared.now_ms - BUSY_MS),
         violation,
         trace: world.shared.trace.unwrap_or_default(),
@@ -172,7 +172,7 @@ impl World {
             (85..87, _) if shared.now_ms >= self.routing_from_ms => {
                 self.agents[set].routing = std::array::from_fn(|it| shared.primary(it).1);
             }
-            (87, None) if is_busy => self.reader = Some(Reader::begin(shared)),
+            (87, None) if is_busy => self.reader = Some(SnapshotReader::begin(shared)),
             (88.., Some(reader)) => {
                 if let Some(contents) = reader.step(shared) {
                     self.reader = None;

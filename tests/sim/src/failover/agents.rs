@@ -17,7 +17,7 @@ use super::{
     host::{Agent, Life, goal_word, result_word},
     mysqld::What,
     sabotage::Sabotage,
-    world::{Happening, World, host_at, node},
+    world::{SimEvent, World, host_at, node},
 };
 
 /// Agents report this often when nothing changes.
@@ -55,7 +55,7 @@ impl World {
             last_report: None,
         });
         self.note(|| format!("tablet {host}: agent starts, life {life}"));
-        self.after(1, Happening::AgentTurn { host, life });
+        self.after(1, SimEvent::AgentTurn { host, life });
     }
 
     /// The agent's process ends; its connection to the coordinator too.
@@ -79,13 +79,13 @@ impl World {
         }
         if self.hosts[host].is_paused(self.now_ms) {
             let resume_ms = self.hosts[host].paused_until_ms;
-            self.at(resume_ms, Happening::AgentTurn { host, life });
+            self.at(resume_ms, SimEvent::AgentTurn { host, life });
             return;
         }
         self.keep_uplink(host);
         self.think(host);
         let jitter_ms = self.random.between(0, TURN_MS / 2);
-        self.after(TURN_MS / 2 + jitter_ms, Happening::AgentTurn { host, life });
+        self.after(TURN_MS / 2 + jitter_ms, SimEvent::AgentTurn { host, life });
     }
 
     /// Compares, reports, and starts the next action.
@@ -116,7 +116,7 @@ impl World {
         let life = agent.life;
         self.after(
             latency_ms,
-            Happening::ActionDone {
+            SimEvent::ActionDone {
                 host,
                 life,
                 action,
@@ -161,7 +161,7 @@ impl World {
             let report = Box::new(report.clone());
             self.at(
                 at_ms,
-                Happening::ReportArrives {
+                SimEvent::ReportArrives {
                     member,
                     life,
                     host,
@@ -217,7 +217,7 @@ impl World {
             let wait_ms = self.random.between(1, 500);
             self.after(
                 wait_ms,
-                Happening::StreamEnds {
+                SimEvent::StreamEnds {
                     member,
                     life,
                     host,
@@ -239,7 +239,7 @@ impl World {
             let desired = Box::new(desired);
             self.at(
                 resume_ms,
-                Happening::DesiredArrives {
+                SimEvent::DesiredArrives {
                     host,
                     life,
                     connection,
@@ -335,7 +335,7 @@ impl World {
             let resume_ms = self.hosts[host].paused_until_ms;
             self.at(
                 resume_ms,
-                Happening::ActionDone {
+                SimEvent::ActionDone {
                     host,
                     life,
                     action,
@@ -455,7 +455,7 @@ impl World {
         host_state.incarnation = host_state.incarnation.next();
         host_state.life = Life::Starting;
         let incarnation = host_state.incarnation;
-        self.after(ready_ms, Happening::MysqldReady { host, incarnation });
+        self.after(ready_ms, SimEvent::MysqldReady { host, incarnation });
         Ok(())
     }
 
@@ -504,7 +504,7 @@ impl World {
         host_state.incarnation = host_state.incarnation.next();
         host_state.life = Life::Starting;
         let incarnation = host_state.incarnation;
-        self.after(300, Happening::MysqldReady { host, incarnation });
+        self.after(300, SimEvent::MysqldReady { host, incarnation });
         Ok(())
     }
 

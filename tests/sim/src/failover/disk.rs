@@ -7,7 +7,7 @@ use super::{
     faults::{Fault, Focus, Kind},
     host::Host,
     mysqld::What,
-    world::{Happening, World, host_at},
+    world::{SimEvent, World, host_at},
 };
 use crate::random::Random;
 
@@ -204,7 +204,7 @@ impl World {
                 0 => WRITES_GO_ON_MS,
                 _ => WRITES_GO_ON_MS + ORDERS_LOST_MS,
             };
-            self.after(within_ms, Happening::WritesGoOn { host, since_ms });
+            self.after(within_ms, SimEvent::WritesGoOn { host, since_ms });
         }
     }
 

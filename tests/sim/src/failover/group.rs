@@ -7,7 +7,7 @@ use vt_proto::topology::Phase;
 use super::{
     coordinators::MEMBERS,
     sabotage::Sabotage,
-    world::{Happening, World, host_at, node},
+    world::{SimEvent, World, host_at, node},
 };
 
 /// Without a leader that can commit for so long, another is elected.
@@ -23,7 +23,7 @@ impl World {
         }
         if !state.is_working(self.now_ms) {
             let resume_ms = state.paused_until_ms;
-            self.at(resume_ms, Happening::CoordinatorTurn { member, life });
+            self.at(resume_ms, SimEvent::CoordinatorTurn { member, life });
             return;
         }
         let steps_down = state
@@ -37,7 +37,7 @@ impl World {
         let jitter_ms = self.random.between(0, 10);
         self.after(
             TICK_MS - jitter_ms,
-            Happening::CoordinatorTurn { member, life },
+            SimEvent::CoordinatorTurn { member, life },
         );
     }
 
@@ -73,7 +73,7 @@ impl World {
                     if taken {
                         let wait_ms = self.random.between(1, 20);
                         let term = self.log.term;
-                        self.after(wait_ms, Happening::Commit { term });
+                        self.after(wait_ms, SimEvent::Commit { term });
                     }
                 }
                 Effect::Finished {
@@ -96,7 +96,7 @@ impl World {
                         let desired = desired.clone();
                         self.at(
                             at_ms,
-                            Happening::DesiredArrives {
+                            SimEvent::DesiredArrives {
                                 host,
                                 life,
                                 connection,
@@ -111,7 +111,7 @@ impl World {
                         let node = node(host);
                         if let Some(at_ms) = self.network.arrival(self.now_ms, member, node) {
                             let update = update.clone();
-                            self.at(at_ms, Happening::RoutingArrives { host, update });
+                            self.at(at_ms, SimEvent::RoutingArrives { host, update });
                         }
                     }
                 }
@@ -135,7 +135,7 @@ impl World {
             let resume_ms = state.paused_until_ms;
             self.at(
                 resume_ms,
-                Happening::ReportArrives {
+                SimEvent::ReportArrives {
                     member,
                     life,
                     host,
@@ -168,13 +168,13 @@ impl World {
             self.catch_up(leader);
         } else if self.log.term == term {
             // It waits for a majority.
-            self.after(50, Happening::Commit { term });
+            self.after(50, SimEvent::Commit { term });
         }
     }
 
     pub(super) fn catch_up_turn(&mut self, member: usize) {
         let wait_ms = self.random.between(5, 60);
-        self.after(wait_ms, Happening::CatchUp { member });
+        self.after(wait_ms, SimEvent::CatchUp { member });
         let reaches = self.log.leader.is_some_and(|leader| {
             self.members[leader].is_working(self.now_ms) && self.network.connected(leader, member)
         });
@@ -221,7 +221,7 @@ impl World {
 
     pub(super) fn election(&mut self) {
         let wait_ms = self.random.between(50, 150);
-        self.after(wait_ms, Happening::Election);
+        self.after(wait_ms, SimEvent::Election);
         if self
             .log
             .leader

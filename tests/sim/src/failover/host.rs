@@ -88,7 +88,7 @@ pub struct Host {
     pub applier_stalled: bool,
     /// What the agent has seen of mysqld's locks.
     lock_watch: LockWatch,
-    pub suffering: Suffering,
+    pub suffering: HostFaults,
     pub uuids: u64,
     /// What a sabotaged agent has claimed for an epoch: it stays with that.
     claimed: Claimed,
@@ -118,7 +118,7 @@ impl Host {
             slow_until_ms: 0,
             applier_stalled: false,
             lock_watch: LockWatch::default(),
-            suffering: Suffering::none(!index.is_multiple_of(2)),
+            suffering: HostFaults::none(!index.is_multiple_of(2)),
             uuids: 1,
             claimed: None,
         }
@@ -343,7 +343,7 @@ pub(super) fn result_word(outcome: &Result<(), String>) -> String {
 
 /// What a host's disk and mysqld suffer from.
 #[derive(Clone, Debug)]
-pub struct Suffering {
+pub struct HostFaults {
     pub disk: DiskState,
     /// Since when the block that the agent writes hangs.
     pub block_since_ms: u64,
@@ -360,7 +360,7 @@ pub struct Suffering {
     pub head: Option<(Transaction, u64)>,
 }
 
-impl Suffering {
+impl HostFaults {
     /// From nothing.
     pub fn none(shared: bool) -> Self {
         Self {

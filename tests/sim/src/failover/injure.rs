@@ -16,7 +16,7 @@ use super::{
     network::Node,
     sabotage::Sabotage,
     sharded,
-    world::{Happening, World, node},
+    world::{SimEvent, World, node},
 };
 use crate::check::acked_writes::STRANGERS;
 use vt_agent_core::Action;
@@ -49,7 +49,7 @@ impl World {
         self.note(|| format!("FAULT {index}: {:?} for {} ms", fault.kind, fault.lasts_ms));
         self.injure(&fault);
         self.suffering_begins(index, &fault.kind);
-        self.after(fault.lasts_ms, Happening::FaultEnds { index });
+        self.after(fault.lasts_ms, SimEvent::FaultEnds { index });
     }
 
     fn injure(&mut self, fault: &Fault) {
@@ -220,7 +220,7 @@ impl World {
         if self.log.leader == Some(member) {
             self.log.leader = None;
         }
-        self.after(1, Happening::CoordinatorTurn { member, life });
+        self.after(1, SimEvent::CoordinatorTurn { member, life });
     }
 
     fn move_leadership(&mut self) {
@@ -288,7 +288,7 @@ impl World {
             Ok(command) => {
                 if self.log.propose(leader, command) {
                     let term = self.log.term;
-                    self.after(3, Happening::Commit { term });
+                    self.after(3, SimEvent::Commit { term });
                 }
             }
             Err(refusal) => self.note(|| format!("the operator is refused: {refusal}")),
@@ -306,7 +306,7 @@ impl World {
             | Kind::Reboot { host }
             | Kind::Reinstall { host } => {
                 let wait_ms = self.random.between(200, 500);
-                self.after(wait_ms, Happening::AgentStart { host: *host });
+                self.after(wait_ms, SimEvent::AgentStart { host: *host });
             }
             Kind::HangMysqld { host } => self.wake_mysqld(*host),
             Kind::StallApplier { host } => self.hosts[*host].applier_stalled = false,
@@ -347,7 +347,7 @@ impl World {
             let state = &mut self.hosts[host];
             state.paused_until_ms = state.paused_until_ms.min(self.now_ms);
             state.applier_stalled = false;
-            self.after(300, Happening::AgentStart { host });
+            self.after(300, SimEvent::AgentStart { host });
         }
     }
 }

@@ -9,7 +9,7 @@ pub type Node = usize;
 
 /// How bad the weather is, drawn once per seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct LinkQuality {
     pub delay_ms_max: u64,
     /// Messages that take very long.
     pub slow_percent: u64,
@@ -23,7 +23,7 @@ pub struct Weather {
 #[derive(Debug)]
 pub struct Network {
     random: Random,
-    pub weather: Weather,
+    pub weather: LinkQuality,
     /// Until when large transactions are long on their way.
     pub slow_until_ms: u64,
     cuts: BTreeMap<(Node, Node), u32>,
@@ -44,7 +44,7 @@ impl Network {
                 0
             }
         };
-        let weather = Weather {
+        let weather = LinkQuality {
             delay_ms_max: *random.pick(&[2, 5, 20]),
             slow_percent: percent(&mut random, 5),
             lost_percent: percent(&mut random, 10),
@@ -89,7 +89,7 @@ impl Network {
     /// Everything whole, and good weather from now on.
     pub fn heal(&mut self) {
         self.cuts.clear();
-        self.weather = Weather {
+        self.weather = LinkQuality {
             delay_ms_max: 5,
             slow_percent: 0,
             lost_percent: 0,

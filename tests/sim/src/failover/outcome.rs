@@ -4,10 +4,10 @@ use super::{
     plan::{Plan, Seen},
     world::{self, World},
 };
-use crate::stories::{Outcome, Story, Telling};
+use crate::stories::{RunOptions, RunResult, Simulation};
 
 impl World {
-    pub(super) fn outcome(self) -> Outcome<Seen> {
+    pub(super) fn outcome(self) -> RunResult<Seen> {
         let events = || self.committed.events.iter().map(|(_, event)| event);
         let removals = events().filter(|it| it.kind == "acker.removed");
         let locked_out = removals
@@ -15,7 +15,7 @@ impl World {
             .count();
         let deleted = events().filter(|it| it.kind == "tablet.deleted").count();
         let promised = self.hosts.iter().map(|host| host.persisted.promised.0);
-        Outcome {
+        RunResult {
             seen: Seen {
                 epochs: promised.max().unwrap_or_default(),
                 moved: self.moved,
@@ -34,14 +34,14 @@ impl World {
     }
 }
 
-impl Story for Plan {
+impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut Telling {
+    fn telling(&mut self) -> &mut RunOptions {
         &mut self.telling
     }
 
-    fn run(&self) -> Outcome<Seen> {
+    fn run(&self) -> RunResult<Seen> {
         world::run(self)
     }
 }

@@ -1,7 +1,7 @@
 //! The parameters of a simulated cluster, and the counters of a run.
 
 use super::{Focus, Sabotage};
-use crate::stories::Telling;
+use crate::stories::RunOptions;
 
 /// What to run.
 #[derive(Clone, Debug)]
@@ -9,7 +9,7 @@ pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
     pub focus: Focus,
-    pub telling: Telling,
+    pub telling: RunOptions,
     /// There is one more tablet, which is never promoted and acknowledges nothing; after a while it is away.
     pub read_only: bool,
     /// There is a second replica set, and a sharded keyspace on both.
@@ -23,7 +23,7 @@ impl Plan {
             seed,
             sabotage: None,
             focus: Focus::All,
-            telling: Telling::default(),
+            telling: RunOptions::default(),
             read_only: false,
             sharded: false,
         }

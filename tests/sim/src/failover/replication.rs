@@ -14,7 +14,7 @@ use super::{
     host::Life,
     mysqld::{Transaction, What},
     sabotage::Sabotage,
-    world::{Happening, World, host_at, node},
+    world::{SimEvent, World, host_at, node},
 };
 use crate::check::Violation;
 
@@ -36,7 +36,7 @@ const LOCKED_ERROR: u32 = 3118;
 
 impl World {
     pub(super) fn io_step(&mut self, host: usize) {
-        self.after(IO_STEP_MS, Happening::IoStep { host });
+        self.after(IO_STEP_MS, SimEvent::IoStep { host });
         let waits = self.hosts[host].waits_since_ms(self.now_ms).is_some();
         if waits || !self.hosts[host].is_working(self.now_ms) {
             return;
@@ -208,7 +208,7 @@ impl World {
             let transaction = transaction.clone();
             self.at(
                 at_ms,
-                Happening::Relay {
+                SimEvent::Relay {
                     host,
                     source,
                     connection,
@@ -257,7 +257,7 @@ impl World {
             // It lies in the kernel's buffer until somebody reads.
             self.after(
                 20,
-                Happening::Relay {
+                SimEvent::Relay {
                     host,
                     source,
                     connection,
@@ -289,7 +289,7 @@ impl World {
         match self.network.connection_arrival(self.now_ms, from, to) {
             Some(at_ms) => self.at(
                 at_ms,
-                Happening::Ack {
+                SimEvent::Ack {
                     source,
                     incarnation,
                     replica,
@@ -334,7 +334,7 @@ impl World {
         if !host_state.is_working(self.now_ms) {
             self.after(
                 20,
-                Happening::Ack {
+                SimEvent::Ack {
                     source,
                     incarnation,
                     replica,
@@ -352,7 +352,7 @@ impl World {
 
     pub(super) fn apply_step(&mut self, host: usize) {
         let wait_ms = self.random.between(1, 25);
-        self.after(wait_ms, Happening::ApplyStep { host });
+        self.after(wait_ms, SimEvent::ApplyStep { host });
         let synced = self.random.chance(5);
         let host_state = &mut self.hosts[host];
         if host_state.is_working(self.now_ms) {
@@ -368,7 +368,7 @@ impl World {
     /// A client writes: where a router sends it, or, being rude, anywhere.
     pub(super) fn client(&mut self) {
         let wait_ms = self.client_random.between(5, 60);
-        self.after(wait_ms, Happening::Client);
+        self.after(wait_ms, SimEvent::Client);
         let hosts = self.first_set_size() as u64;
         let anywhere = self.client_random.between(0, hosts - 1) as usize;
         let routed = self.routers[anywhere]

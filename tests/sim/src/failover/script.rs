@@ -12,10 +12,10 @@ use vt_proto::{
 use super::{
     ackers,
     effects::local_effect,
-    host::{Host, Life, Suffering},
+    host::{Host, HostFaults, Life},
     mysqld::{Mysqld, What, uuid},
     plan::Plan,
-    world::{FIRST_PORT, Happening, World, node, tablet},
+    world::{FIRST_PORT, SimEvent, World, node, tablet},
 };
 
 /// Longer than anything in the model takes that is under way: a silent source is noticed after 4 s and asked again each second.
@@ -28,7 +28,7 @@ pub const FIRST_ROW: usize = 2;
 
 /// One step; servers are numbers from 0 on.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ScriptStep {
     /// What the agent's shell does.
     Do(usize, Action),
     StopApplier(usize),
@@ -62,15 +62,15 @@ pub enum Answer {
 
 /// What is seen of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ServerState {
     Down,
     Frozen,
-    Up(Box<Looks>),
+    Up(Box<ServerStatus>),
 }
 
 /// What a server says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Looks {
+pub struct ServerStatus {
     pub read_only: bool,
     pub super_read_only: bool,
     pub offline_mode: bool,
@@ -105,7 +105,7 @@ pub struct Link {
     pub sql_error: Option<u32>,
 }
 
-impl Looks {
+impl ServerStatus {
     /// Of a server's own words; `named` replaces server uuids by names.
     pub fn of(
         server: &Server,
@@ -156,9 +156,9 @@ impl Link {
 
 /// Everything that is seen after a step: whether the step was refused, each server, each write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct Observation {
     pub refused: bool,
-    pub servers: Vec<Seen>,
+    pub servers: Vec<ServerState>,
     pub answers: Vec<Answer>,
 }
 
@@ -176,7 +176,7 @@ impl Models {
         world.hosts = (0..count)
             .map(|index| {
                 let mut host = Host::new(index, tablet(index, &set));
-                host.suffering = Suffering::none(false);
+                host.suffering = HostFaults::none(false);
                 host.incarnation = host.incarnation.next();
                 host.life = Life::Up;
                 host
@@ -184,8 +184,8 @@ impl Models {
             .collect();
         world.network.heal();
         for host in 0..count {
-            world.at(0, Happening::IoStep { host });
-            world.at(0, Happening::ApplyStep { host });
+            world.at(0, SimEvent::IoStep { host });
+            world.at(0, SimEvent::ApplyStep { host });
         }
         Self {
             world,
@@ -194,7 +194,7 @@ impl Models {
     }
 
     /// Takes a step, lets it have its effects, and looks.
-    pub fn step(&mut self, step: &Step) -> Sight {
+    pub fn step(&mut self, step: &ScriptStep) -> Observation {
         let refused = self.take(step).is_err();
         self.world.run_until(self.world.now_ms + SETTLE_MS);
         for (value, (_, answer)) in self.answers.iter_mut().enumerate() {
@@ -203,39 +203,39 @@ impl Models {
             }
         }
         let servers = (0..self.world.hosts.len()).map(|host| self.look(host));
-        Sight {
+        Observation {
             refused,
             servers: servers.collect(),
             answers: self.answers.iter().map(|(_, answer)| *answer).collect(),
         }
     }
 
-    fn take(&mut self, step: &Step) -> Result<(), String> {
+    fn take(&mut self, step: &ScriptStep) -> Result<(), String> {
         let world = &mut self.world;
         let now_ms = world.now_ms;
         match *step {
-            Step::Do(host, ref action) => return self.act(host, action),
-            Step::StopApplier(host) => {
+            ScriptStep::Do(host, ref action) => return self.act(host, action),
+            ScriptStep::StopApplier(host) => {
                 if let Some(replication) = &mut world.hosts[host].mysqld.replication {
                     replication.sql = ThreadState::Off;
                 }
             }
-            Step::Write(host) => self.write(host),
-            Step::WriteHalf(host, replica) => {
+            ScriptStep::Write(host) => self.write(host),
+            ScriptStep::WriteHalf(host, replica) => {
                 let (from, to) = (node(host), node(replica));
                 world.network.cut(from, to);
                 self.write(host);
             }
-            Step::Mend(host, replica) => {
+            ScriptStep::Mend(host, replica) => {
                 let (from, to) = (node(host), node(replica));
                 world.network.mend(from, to);
             }
-            Step::Kill(host) => self.die(host, |mysqld| mysqld.die()),
-            Step::LosePower(host) => self.die(host, |mysqld| {
+            ScriptStep::Kill(host) => self.die(host, |mysqld| mysqld.die()),
+            ScriptStep::LosePower(host) => self.die(host, |mysqld| {
                 mysqld.relay_synced = 0;
                 mysqld.lose_power(0);
             }),
-            Step::CutTail(host, keeper) => {
+            ScriptStep::CutTail(host, keeper) => {
                 let kept = world.hosts[keeper].mysqld.received.clone();
                 let epoch = Epoch(1);
                 return local_effect(
@@ -244,9 +244,9 @@ impl Models {
                     now_ms,
                 );
             }
-            Step::Start(host) => return world.start_mysqld(host),
-            Step::Freeze(host) => world.hosts[host].life = Life::Hung { since_ms: now_ms },
-            Step::Thaw(host) => world.hosts[host].life = Life::Up,
+            ScriptStep::Start(host) => return world.start_mysqld(host),
+            ScriptStep::Freeze(host) => world.hosts[host].life = Life::Hung { since_ms: now_ms },
+            ScriptStep::Thaw(host) => world.hosts[host].life = Life::Up,
         }
         Ok(())
     }
@@ -290,19 +290,19 @@ impl Models {
         }
     }
 
-    fn look(&self, host: usize) -> Seen {
+    fn look(&self, host: usize) -> ServerState {
         let state = &self.world.hosts[host];
         match state.life {
-            Life::Down { .. } | Life::Starting => Seen::Down,
-            Life::Hung { .. } => Seen::Frozen,
+            Life::Down { .. } | Life::Starting => ServerState::Down,
+            Life::Hung { .. } => ServerState::Frozen,
             Life::Up => {
                 let ackers = ackers::ackers_seen(&self.world.hosts, host);
                 let server = state.server(self.world.now_ms, ackers);
                 let clients = ackers::ackers_of(&self.world.hosts, host);
                 let values = state.mysqld.values().into_keys();
                 let rows = values.filter(|value| *value >= FIRST_ROW as u64).collect();
-                let looks = Looks::of(&server, clients, rows, |text| self.named(text));
-                Seen::Up(Box::new(looks))
+                let looks = ServerStatus::of(&server, clients, rows, |text| self.named(text));
+                ServerState::Up(Box::new(looks))
             }
         }
     }

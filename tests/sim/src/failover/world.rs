@@ -39,7 +39,7 @@ use crate::{
         Violation, acked_writes::AckedWrites, acknowledgements::Acknowledgements, deposed::Deposed,
         epochs::Epochs, one_primary::OnePrimary, routing::Routing, same_state::SameState,
     },
-    stories::Outcome,
+    stories::RunResult,
 };
 
 /// Lines of trace that are kept: the end of a story tells most.
@@ -51,7 +51,7 @@ const READ_ONLY_LEAVES_MS: u64 = 5_000;
 
 /// Something that happens at a time.
 #[derive(Clone, Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     AgentTurn {
         host: usize,
         life: u64,
@@ -143,7 +143,7 @@ pub(super) enum Happening {
 /// Everything there is.
 pub(super) struct World {
     pub(super) now_ms: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     sequence: u64,
     pub(super) random: Random,
     pub(super) client_random: Random,
@@ -183,7 +183,7 @@ pub(super) struct World {
 }
 
 /// Runs one story to its end.
-pub(super) fn run(plan: &Plan) -> Outcome<Seen> {
+pub(super) fn run(plan: &Plan) -> RunResult<Seen> {
     let mut world = World::bare(plan);
     if plan.sharded {
         world.add_second_set();
@@ -307,13 +307,13 @@ impl World {
     fn begin(&mut self) {
         for host in 0..self.hosts.len() {
             let start_ms = self.random.between(0, 1_500);
-            self.at(start_ms, Happening::AgentStart { host });
-            self.at(start_ms, Happening::IoStep { host });
-            self.at(start_ms, Happening::ApplyStep { host });
+            self.at(start_ms, SimEvent::AgentStart { host });
+            self.at(start_ms, SimEvent::IoStep { host });
+            self.at(start_ms, SimEvent::ApplyStep { host });
         }
         for member in 0..MEMBERS {
-            self.at(0, Happening::CoordinatorTurn { member, life: 1 });
-            self.at(1, Happening::CatchUp { member });
+            self.at(0, SimEvent::CoordinatorTurn { member, life: 1 });
+            self.at(1, SimEvent::CatchUp { member });
         }
         for index in 0..self.faults.len() {
             if self
@@ -322,13 +322,13 @@ impl World {
                 .is_none_or(|only| only.contains(&index))
             {
                 let at_ms = self.faults[index].at_ms;
-                self.at(at_ms, Happening::FaultBegins { index });
+                self.at(at_ms, SimEvent::FaultBegins { index });
             }
         }
-        self.at(10, Happening::Election);
-        self.at(20, Happening::Client);
-        self.at(FAULTS_END_MS, Happening::Heal);
-        self.at(50, Happening::Look);
+        self.at(10, SimEvent::Election);
+        self.at(20, SimEvent::Client);
+        self.at(FAULTS_END_MS, SimEvent::Heal);
+        self.at(50, SimEvent::Look);
         let shape = format!(
             "{} hosts, weather {:?}",
             self.hosts.len(),
@@ -338,14 +338,14 @@ impl World {
     }
 
     /// Lets something happen later.
-    pub(super) fn at(&mut self, at_ms: u64, happening: Happening) {
+    pub(super) fn at(&mut self, at_ms: u64, happening: SimEvent) {
         self.sequence += 1;
         let at_ms = at_ms.max(self.now_ms);
         self.queue.insert((at_ms, self.sequence), happening);
     }
 
     /// Lets something happen after a while.
-    pub(super) fn after(&mut self, wait_ms: u64, happening: Happening) {
+    pub(super) fn after(&mut self, wait_ms: u64, happening: SimEvent) {
         self.at(self.now_ms + wait_ms, happening);
     }
 
@@ -371,11 +371,11 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: SimEvent) {
         match happening {
-            Happening::AgentTurn { host, life } => self.agent_turn(host, life),
-            Happening::AgentStart { host } => self.agent_start(host),
-            Happening::ActionDone {
+            SimEvent::AgentTurn { host, life } => self.agent_turn(host, life),
+            SimEvent::AgentStart { host } => self.agent_start(host),
+            SimEvent::ActionDone {
                 host,
                 life,
                 action,
@@ -384,10 +384,10 @@ impl World {
             } => {
                 self.action_done(host, life, action, promised, incarnation);
             }
-            Happening::MysqldReady { host, incarnation } => self.mysqld_ready(host, incarnation),
-            Happening::IoStep { host } => self.io_step(host),
-            Happening::ApplyStep { host } => self.apply_step(host),
-            Happening::Relay {
+            SimEvent::MysqldReady { host, incarnation } => self.mysqld_ready(host, incarnation),
+            SimEvent::IoStep { host } => self.io_step(host),
+            SimEvent::ApplyStep { host } => self.apply_step(host),
+            SimEvent::Relay {
                 host,
                 source,
                 connection,
@@ -396,7 +396,7 @@ impl World {
             } => {
                 self.relay_arrives(host, source, (connection, order), transaction);
             }
-            Happening::Ack {
+            SimEvent::Ack {
                 source,
                 incarnation,
                 replica,
@@ -405,12 +405,12 @@ impl World {
             } => {
                 self.ack_arrives(source, incarnation, replica, connection, transaction);
             }
-            Happening::Client => self.client(),
-            Happening::CoordinatorTurn { member, life } => self.coordinator_turn(member, life),
-            Happening::CatchUp { member } => self.catch_up_turn(member),
-            Happening::Election => self.election(),
-            Happening::Commit { term } => self.commit(term),
-            Happening::ReportArrives {
+            SimEvent::Client => self.client(),
+            SimEvent::CoordinatorTurn { member, life } => self.coordinator_turn(member, life),
+            SimEvent::CatchUp { member } => self.catch_up_turn(member),
+            SimEvent::Election => self.election(),
+            SimEvent::Commit { term } => self.commit(term),
+            SimEvent::ReportArrives {
                 member,
                 life,
                 host,
@@ -419,7 +419,7 @@ impl World {
             } => {
                 self.report_arrives(member, life, host, connection, report);
             }
-            Happening::StreamEnds {
+            SimEvent::StreamEnds {
                 member,
                 life,
                 host,
@@ -427,7 +427,7 @@ impl World {
             } => {
                 self.stream_ends(member, life, host, connection);
             }
-            Happening::DesiredArrives {
+            SimEvent::DesiredArrives {
                 host,
                 life,
                 connection,
@@ -435,12 +435,12 @@ impl World {
             } => {
                 self.desired_arrives(host, life, connection, *desired);
             }
-            Happening::RoutingArrives { host, update } => self.routing_arrives(host, &update),
-            Happening::WritesGoOn { host, since_ms } => self.writes_go_on(host, since_ms),
-            Happening::FaultBegins { index } => self.fault_begins(index),
-            Happening::FaultEnds { index } => self.fault_ends(index),
-            Happening::Heal => self.heal(),
-            Happening::Look => self.look(),
+            SimEvent::RoutingArrives { host, update } => self.routing_arrives(host, &update),
+            SimEvent::WritesGoOn { host, since_ms } => self.writes_go_on(host, since_ms),
+            SimEvent::FaultBegins { index } => self.fault_begins(index),
+            SimEvent::FaultEnds { index } => self.fault_ends(index),
+            SimEvent::Heal => self.heal(),
+            SimEvent::Look => self.look(),
         }
     }
 
@@ -474,7 +474,7 @@ impl World {
                 Some(_) => {}
             }
         }
-        self.after(10, Happening::Look);
+        self.after(10, SimEvent::Look);
     }
 
     /// No coordinator has to refuse its own decision.

@@ -46,7 +46,7 @@ pub(super) struct Request {
 
 /// What a member told a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum Reply {
     /// What was found, and the index of the state in which it was.
     Read(Vec<Option<(u64, String)>>, u64),
     Written(u64),
@@ -162,13 +162,15 @@ pub(super) fn change((record, expected, value): &(usize, u64, Option<String>)) -
 }
 
 /// What a refusal tells a client.
-pub(super) fn told_refusal(refusal: &Refusal, records: usize) -> Told {
+pub(super) fn told_refusal(refusal: &Refusal, records: usize) -> Reply {
     match refusal {
         Refusal::Conflict { key: at, found, .. } => {
             let record = (0..records).find(|record| key(*record) == *at);
-            record.map_or(Told::Refused, |record| Told::Conflict(record, found.0))
+            record.map_or(Reply::Refused, |record| Reply::Conflict(record, found.0))
         }
-        Refusal::Invalid { .. } | Refusal::Missing { .. } | Refusal::Exists { .. } => Told::Refused,
+        Refusal::Invalid { .. } | Refusal::Missing { .. } | Refusal::Exists { .. } => {
+            Reply::Refused
+        }
     }
 }
 
@@ -192,27 +194,27 @@ pub(super) fn call(what: &What) -> Option<Call> {
     }
 }
 
-pub(super) fn answer(told: &Told) -> Answer {
+pub(super) fn answer(told: &Reply) -> Answer {
     match told {
-        Told::Read(found, _) => Answer::Read {
+        Reply::Read(found, _) => Answer::Read {
             found: found.clone(),
         },
-        Told::Written(revision) => Answer::Written {
+        Reply::Written(revision) => Answer::Written {
             revision: *revision,
         },
-        Told::Conflict(record, found) => Answer::Conflict {
+        Reply::Conflict(record, found) => Answer::Conflict {
             record: name(*record),
             found: *found,
         },
-        Told::Refused => Answer::Refused,
-        Told::Again { .. } => Answer::Unknown,
+        Reply::Refused => Answer::Refused,
+        Reply::Again { .. } => Answer::Unknown,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::Plan;
+    use crate::group::{Plan, world::World};
 
     /// Who only guesses may miss the leader among many machines that are gone.
     #[test]
@@ -223,12 +225,12 @@ mod tests {
             world.client_turn(0);
             let client = &world.clients[0];
             let (operation, attempt) = (client.operation, client.attempt);
-            let told = Told::Again {
+            let told = Reply::Again {
                 leader: Some(leader),
             };
             world.answered(0, operation, 0, &told);
             // Another member, which knows no leader, speaks late.
-            world.answered(0, operation, 0, &Told::Again { leader: None });
+            world.answered(0, operation, 0, &Reply::Again { leader: None });
             while world.clients[0].attempt == attempt {
                 world.go_on();
             }

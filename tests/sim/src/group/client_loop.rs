@@ -4,7 +4,7 @@ use super::client::*;
 use super::{
     network::{CLIENTS, MS},
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 
 impl World {
@@ -22,7 +22,7 @@ impl World {
         } else if index == 0 {
             What::Prepare
         } else {
-            self.after(20 * MS, Happening::ClientTurn { client: index });
+            self.after(20 * MS, SimEvent::ClientTurn { client: index });
             return;
         };
         let id = call(&what).map(|call| {
@@ -98,7 +98,7 @@ impl World {
         let (attempt, patience_us) = (client.attempt, client.patience_ms * MS);
         self.after(
             patience_us,
-            Happening::ClientPatience {
+            SimEvent::ClientPatience {
                 client: index,
                 attempt,
             },
@@ -108,7 +108,7 @@ impl World {
             .arrivals(self.now_us, CLIENTS, self.hosts[host].id)
         {
             let request = Box::new(request.clone());
-            self.at(at_us, Happening::Request { host, request });
+            self.at(at_us, SimEvent::Request { host, request });
         }
     }
 
@@ -133,26 +133,26 @@ impl World {
             return;
         };
         if pending.attempts_left == 0 && pending.id.is_some() {
-            self.finish(index, &Told::Again { leader: None });
+            self.finish(index, &Reply::Again { leader: None });
         } else {
             self.attempt(index);
         }
     }
 
     /// A client hears from a member.
-    pub(super) fn answered(&mut self, index: usize, operation: u64, host: usize, told: &Told) {
+    pub(super) fn answered(&mut self, index: usize, operation: u64, host: usize, told: &Reply) {
         let members = self.hosts.len() as u64;
         let client = &mut self.clients[index];
         if client.is_idle() || client.operation != operation {
             return;
         }
-        if let Told::Again { leader } = told {
+        if let Reply::Again { leader } = told {
             client.sent_away(host, *leader, members);
             // Asked again a little later, and not beside an attempt that is under way.
             let (attempt, wait_us) = (client.attempt, client.random.between(1, 40) * MS);
             self.after(
                 wait_us,
-                Happening::ClientAsksAgain {
+                SimEvent::ClientAsksAgain {
                     client: index,
                     attempt,
                 },
@@ -162,27 +162,27 @@ impl World {
         self.finish(index, told);
     }
 
-    fn finish(&mut self, index: usize, told: &Told) {
+    fn finish(&mut self, index: usize, told: &Reply) {
         let moment = self.moment();
         let client = &mut self.clients[index];
         let Some(pending) = client.pending.take() else {
             return;
         };
         match (&pending.what, told) {
-            (What::Prepare, Told::Again { .. }) => {}
+            (What::Prepare, Reply::Again { .. }) => {}
             (What::Prepare, _) => self.prepared = true,
-            (What::Read(records), Told::Read(found, _)) => {
+            (What::Read(records), Reply::Read(found, _)) => {
                 let revisions = found.iter().map(|found| found.as_ref().map_or(0, |f| f.0));
                 client.known.extend(records.iter().copied().zip(revisions));
             }
-            (What::Write(changes), Told::Written(revision)) => {
+            (What::Write(changes), Reply::Written(revision)) => {
                 let revisions = changes.iter();
                 let revisions = revisions.map(|(record, _, value)| {
                     (*record, if value.is_some() { *revision } else { 0 })
                 });
                 client.known.extend(revisions);
             }
-            (_, Told::Conflict(record, found)) => drop(client.known.insert(*record, *found)),
+            (_, Reply::Conflict(record, found)) => drop(client.known.insert(*record, *found)),
             _ => {}
         }
         let wait_us = client.random.between(1, client.pause_ms_max) * MS;
@@ -192,17 +192,17 @@ impl World {
             self.note(|| format!("client {index}: {:?} -> {told:?}", pending.what));
         }
         match told {
-            Told::Read(..) if pending.since_heal => self.served_reads += 1,
-            Told::Written(_) if pending.since_heal => self.served_writes += 1,
+            Reply::Read(..) if pending.since_heal => self.served_reads += 1,
+            Reply::Written(_) if pending.since_heal => self.served_writes += 1,
             _ => {}
         }
-        if let (What::Write(_), Told::Conflict(..) | Told::Refused) = (&pending.what, told) {
+        if let (What::Write(_), Reply::Conflict(..) | Reply::Refused) = (&pending.what, told) {
             let refused = self.judge.refused(&request_id);
             self.check(refused);
         }
-        if let (Some(id), Told::Written(index) | Told::Read(_, index)) = (pending.id, told) {
+        if let (Some(id), Reply::Written(index) | Reply::Read(_, index)) = (pending.id, told) {
             self.judge.answered(&self.history, id, *index, &request_id);
         }
-        self.after(wait_us, Happening::ClientTurn { client: index });
+        self.after(wait_us, SimEvent::ClientTurn { client: index });
     }
 }

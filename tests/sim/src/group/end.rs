@@ -6,7 +6,7 @@ use super::{
     client::SERVED_ENOUGH,
     host::Host,
     network::MS,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 
 /// How often the healed world is looked at.
@@ -28,9 +28,9 @@ impl World {
             self.start(host);
         }
         for client in 0..self.clients.len() {
-            self.at(self.now_us, Happening::ClientTurn { client });
+            self.at(self.now_us, SimEvent::ClientTurn { client });
         }
-        self.after(LOOK_US, Happening::Look);
+        self.after(LOOK_US, SimEvent::Look);
     }
 
     /// Looks whether all is well after healing.
@@ -49,7 +49,7 @@ impl World {
                     "{LIVENESS_MS} ms after the faults ended: {why}"
                 )));
             }
-            Some(_) => self.after(LOOK_US, Happening::Look),
+            Some(_) => self.after(LOOK_US, SimEvent::Look),
         }
     }
 

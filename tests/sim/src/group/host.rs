@@ -24,7 +24,7 @@ pub(super) struct Process {
     pub(super) turn_due: bool,
     /// Requests of clients to which it has not turned yet.
     pub(super) arrived: Vec<Request>,
-    pub(super) asked: BTreeMap<Token, Asked>,
+    pub(super) asked: BTreeMap<Token, WaitingRequest>,
     pub(super) last_token: u64,
     /// To whom it can send: whose address it has, or had.
     pub(super) reached: BTreeSet<u64>,
@@ -92,7 +92,7 @@ impl Host {
 
 /// A request that waits for its member.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct WaitingRequest {
     pub(super) request: Request,
     /// A write that would be refused, if the group confirms that what the member knows is the newest.
     pub(super) confirms: bool,

@@ -4,9 +4,9 @@ use super::host::*;
 use super::{
     operator,
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
-use crate::group::judge::Said;
+use crate::group::judge::MemberReport;
 use std::collections::BTreeMap;
 use vt_coordinator_core::consensus::{
     member::{Input, Member, MemberConfig, Output, StopReason},
@@ -54,7 +54,7 @@ impl World {
         });
         let (life, tick_us) = (machine.life, machine.tick_us);
         self.note(|| format!("member {id} starts"));
-        self.after(tick_us, Happening::Tick { host, life });
+        self.after(tick_us, SimEvent::Tick { host, life });
         self.input(host, Input::Tick);
     }
 
@@ -98,7 +98,7 @@ impl World {
         if !process.turn_due {
             process.turn_due = true;
             let soon_us = self.now_us + self.random.between(1, 200);
-            self.at(soon_us.max(paused_until_us), Happening::Turn { host, life });
+            self.at(soon_us.max(paused_until_us), SimEvent::Turn { host, life });
         }
     }
 
@@ -112,11 +112,11 @@ impl World {
         }
         let paused_until_us = self.hosts[host].paused_until_us;
         if self.now_us < paused_until_us {
-            self.at(paused_until_us, Happening::Tick { host, life });
+            self.at(paused_until_us, SimEvent::Tick { host, life });
             return;
         }
         self.input(host, Input::Tick);
-        self.after(self.hosts[host].tick_us, Happening::Tick { host, life });
+        self.after(self.hosts[host].tick_us, SimEvent::Tick { host, life });
     }
 
     /// The member takes everything that waits and does what follows.
@@ -126,7 +126,7 @@ impl World {
         }
         let paused_until_us = self.hosts[host].paused_until_us;
         if self.now_us < paused_until_us {
-            self.at(paused_until_us, Happening::Turn { host, life });
+            self.at(paused_until_us, SimEvent::Turn { host, life });
             return;
         }
         // What it asks of the member joins the inbox of this turn.
@@ -177,7 +177,7 @@ impl World {
             return;
         };
         let member = &process.member;
-        let looked = self.judge.look(Said {
+        let looked = self.judge.look(MemberReport {
             id: machine.id,
             term: member.term(),
             leads: member.leads(),
@@ -249,7 +249,7 @@ impl World {
         let disk = &mut self.hosts[host].disk;
         if disk.begin_flush() {
             let takes_us = disk.flush_us(self.now_us, &mut self.random);
-            self.after(takes_us, Happening::Flushed { host, life });
+            self.after(takes_us, SimEvent::Flushed { host, life });
         }
     }
 
@@ -259,7 +259,7 @@ impl World {
         }
         let stalled_until_us = self.hosts[host].disk.stalled_until_us;
         if self.now_us < stalled_until_us {
-            self.at(stalled_until_us, Happening::Flushed { host, life });
+            self.at(stalled_until_us, SimEvent::Flushed { host, life });
             return;
         }
         let early = self.sabotage == Some(Sabotage::ReplyBeforeFsync);

@@ -13,7 +13,7 @@ use super::operator;
 use crate::check::{
     Violation,
     linearizable::{self, Answer, History, OperationId},
-    revisions::{self, Seen},
+    revisions::{self, TimedAnswer},
 };
 
 /// Steps of a member between two comparisons of its whole state; its newest changes are compared after each step.
@@ -65,12 +65,12 @@ pub(super) struct Judge {
     refused: BTreeSet<String>,
     /// Acknowledged writes: request id and revision.
     acknowledged: Vec<(String, u64)>,
-    seen: Vec<Seen>,
+    seen: Vec<TimedAnswer>,
 }
 
 /// What a member says of itself.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Said<'a> {
+pub(super) struct MemberReport<'a> {
     pub(super) id: u64,
     pub(super) term: u64,
     pub(super) leads: bool,
@@ -157,7 +157,7 @@ impl Judge {
     }
 
     /// Looks at a member after a step.
-    pub(super) fn look(&mut self, said: Said<'_>) -> Result<(), Violation> {
+    pub(super) fn look(&mut self, said: MemberReport<'_>) -> Result<(), Violation> {
         let id = said.id;
         if said.leads {
             self.leads(id, said.term)?;
@@ -194,7 +194,7 @@ impl Judge {
     /// Groups are the same for all at one index, and one change never makes two quorums that do not meet.
     fn group_changed(
         &mut self,
-        said: Said<'_>,
+        said: MemberReport<'_>,
         before: u64,
         group_before: &Membership,
     ) -> Result<(), Violation> {
@@ -324,7 +324,7 @@ impl Judge {
             return;
         };
         let is_write = matches!(answer, Answer::Written { .. });
-        self.seen.push(Seen {
+        self.seen.push(TimedAnswer {
             called: operation.called,
             answered: *answered,
             index,
@@ -374,7 +374,12 @@ fn replay_one(state: &mut State, index: u64, entry: &Entry) {
 }
 
 /// A member's state against the log replayed from its beginning: what the entry at `index` did, or everything.
-fn same(said: Said<'_>, replayed: &State, entry: &Entry, whole: bool) -> Result<(), Violation> {
+fn same(
+    said: MemberReport<'_>,
+    replayed: &State,
+    entry: &Entry,
+    whole: bool,
+) -> Result<(), Violation> {
     let command = entry.command.as_ref();
     let request_id = command.map_or("", |command| &command.request_id);
     let newest = |state: &State| {

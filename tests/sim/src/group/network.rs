@@ -14,7 +14,7 @@ pub(super) const CLIENTS: u64 = 0;
 
 /// How bad the weather is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Weather {
+pub(super) struct LinkQuality {
     pub(super) delay_us_max: u64,
     /// Messages that take very long.
     pub(super) slow_percent: u64,
@@ -26,9 +26,9 @@ pub(super) struct Weather {
     pub(super) reordered_percent: u64,
 }
 
-impl Weather {
+impl LinkQuality {
     /// What a quiet network does.
-    pub(super) const FAIR: Weather = Weather {
+    pub(super) const FAIR: LinkQuality = LinkQuality {
         delay_us_max: MS,
         slow_percent: 0,
         late_requests_percent: 0,
@@ -48,7 +48,7 @@ impl Weather {
             }
         };
         let (slow, lost, doubled, reordered) = (percent(4), percent(10), percent(15), percent(30));
-        Weather {
+        LinkQuality {
             delay_us_max: *random.pick(&[MS, 3 * MS, 20 * MS]),
             slow_percent: slow,
             late_requests_percent: *random.pick(&[0, 5, 30]),
@@ -63,7 +63,7 @@ impl Weather {
 #[derive(Debug)]
 pub(super) struct Network {
     random: Random,
-    pub(super) weather: Weather,
+    pub(super) weather: LinkQuality,
     /// How many faults cut a direction now.
     cuts: BTreeMap<(u64, u64), u32>,
     last_arrival: BTreeMap<(u64, u64), u64>,
@@ -72,7 +72,7 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new(mut random: Random) -> Self {
         Self {
-            weather: Weather::drawn(&mut random),
+            weather: LinkQuality::drawn(&mut random),
             random,
             cuts: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
@@ -101,7 +101,7 @@ impl Network {
     /// Everything whole, and good weather from now on.
     pub(super) fn heal(&mut self) {
         self.cuts.clear();
-        self.weather = Weather::FAIR;
+        self.weather = LinkQuality::FAIR;
     }
 
     /// When a message sent now arrives: never, once or twice.

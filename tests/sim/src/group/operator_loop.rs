@@ -3,7 +3,7 @@
 use super::operator::*;
 use super::{
     host::Host,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 use vt_coordinator_core::{
     consensus::member::Input,
@@ -81,7 +81,7 @@ impl World {
 
     /// The operator looks whether what it wants is there, and asks the leader for it if not.
     pub(super) fn operate(&mut self) {
-        self.after(LOOK_US, Happening::Operate);
+        self.after(LOOK_US, SimEvent::Operate);
         let mut open = Vec::new();
         for goal in self.goals.clone() {
             let id = match goal {

@@ -9,12 +9,12 @@ use vt_coordinator_core::{
 use vt_proto::epoch::Revision;
 
 use super::{
-    client::{self, Request, Told, What},
-    host::{Asked, Host},
+    client::{self, Reply, Request, What},
+    host::{Host, WaitingRequest},
     network::CLIENTS,
     operator,
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 
 impl World {
@@ -36,7 +36,7 @@ impl World {
             };
             process.last_token += 1;
             let token = Token(process.last_token);
-            let asked = Asked {
+            let asked = WaitingRequest {
                 request: request.clone(),
                 confirms: false,
             };
@@ -161,21 +161,21 @@ impl World {
         self.tell(host, token, told);
     }
 
-    fn told(&self, outcome: Result<Revision, Refusal>) -> Told {
+    fn told(&self, outcome: Result<Revision, Refusal>) -> Reply {
         match outcome {
-            Ok(revision) => Told::Written(revision.0),
+            Ok(revision) => Reply::Written(revision.0),
             Err(refusal) => client::told_refusal(&refusal, self.records),
         }
     }
 
     /// To be asked again, at the machine that has this address.
-    fn again(&self, leader: Option<&str>) -> Told {
+    fn again(&self, leader: Option<&str>) -> Reply {
         let is_it = |host: &Host| Some(operator::address(host.id).as_str()) == leader;
         let leader = self.hosts.iter().position(is_it);
-        Told::Again { leader }
+        Reply::Again { leader }
     }
 
-    fn read(&self, host: usize, token: Token) -> Told {
+    fn read(&self, host: usize, token: Token) -> Reply {
         let process = self.hosts[host].process.as_ref();
         let asked = process.and_then(|p| Some((p, &p.asked.get(&token)?.request.what)));
         let Some((process, What::Read(records))) = asked else {
@@ -183,10 +183,10 @@ impl World {
         };
         let state = process.member.core().state();
         let found = records.iter().map(|record| client::found(state, *record));
-        Told::Read(found.collect(), state.applied)
+        Reply::Read(found.collect(), state.applied)
     }
 
-    fn tell(&mut self, host: usize, token: Token, told: Told) {
+    fn tell(&mut self, host: usize, token: Token, told: Reply) {
         let process = self.hosts[host].process.as_mut();
         let Some(asked) = process.and_then(|p| p.asked.remove(&token)) else {
             return;
@@ -199,7 +199,7 @@ impl World {
             let told = Box::new(told.clone());
             self.at(
                 at_us,
-                Happening::Answer {
+                SimEvent::Answer {
                     client,
                     operation,
                     host,

@@ -3,7 +3,7 @@
 use super::{
     faults::Focus,
     network::MS,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 
 /// What was on the disk before is answered by then.
@@ -18,7 +18,7 @@ impl World {
         self.hosts[host].disk.stalled_until_us = until_us;
         // Nothing else is wrong then.
         if self.focus == Focus::DiskOfLeader {
-            let happening = Happening::WithoutHung { host, told: None };
+            let happening = SimEvent::WithoutHung { host, told: None };
             self.after(ANSWERED_WITHIN_MS * MS, happening);
         }
     }
@@ -29,7 +29,7 @@ impl World {
         let now_told = self.judge.acknowledged();
         let Some(told) = told else {
             let told = Some(now_told);
-            let happening = Happening::WithoutHung { host, told };
+            let happening = SimEvent::WithoutHung { host, told };
             return self.after(SERVES_WITHIN_MS * MS, happening);
         };
         let mut others = self.hosts.iter().filter(|other| other.id != id);

@@ -10,7 +10,7 @@ use vt_proto::{epoch::Revision, wire};
 use super::{
     network::MS,
     sabotage::Sabotage,
-    world::{Happening, World},
+    world::{SimEvent, World},
 };
 use crate::{check::Violation, random::Random};
 
@@ -136,6 +136,6 @@ impl World {
         }
         let id = machine.id;
         self.check(followed.map_err(|why| format!("at member {id}: {why}")));
-        self.after(wait_us, Happening::Watch { watcher: index });
+        self.after(wait_us, SimEvent::Watch { watcher: index });
     }
 }

@@ -10,11 +10,11 @@ use vt_proto::wire::{MemberMessage, member_message::Body};
 
 use super::{
     FAULTS_END_MS,
-    client::{Client, Request, Told},
+    client::{Client, Reply, Request},
     faults::{Fault, Focus, Kind, Whom, schedule},
     host::{CLUSTER, Host},
     judge::Judge,
-    network::{MS, Network, Weather},
+    network::{LinkQuality, MS, Network},
     operator::{self, Goal, NOBODY},
     sabotage::Sabotage,
     watcher::Watcher,
@@ -22,7 +22,7 @@ use super::{
 use crate::{
     check::{Violation, linearizable::History},
     random::Random,
-    stories::{Outcome, Story, Telling},
+    stories::{RunOptions, RunResult, Simulation},
 };
 
 /// Lines of trace that are kept: the end of a story tells most.
@@ -36,7 +36,7 @@ pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
     pub focus: Focus,
-    pub telling: Telling,
+    pub telling: RunOptions,
 }
 
 impl Plan {
@@ -46,19 +46,19 @@ impl Plan {
             seed,
             sabotage: None,
             focus: Focus::All,
-            telling: Telling::default(),
+            telling: RunOptions::default(),
         }
     }
 }
 
-impl Story for Plan {
+impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut Telling {
+    fn telling(&mut self) -> &mut RunOptions {
         &mut self.telling
     }
 
-    fn run(&self) -> Outcome<Seen> {
+    fn run(&self) -> RunResult<Seen> {
         run(self)
     }
 }
@@ -74,7 +74,7 @@ pub struct Seen {
 
 /// Something that happens at a time.
 #[derive(Clone, Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     Tick {
         host: usize,
         life: u64,
@@ -101,7 +101,7 @@ pub(super) enum Happening {
         client: usize,
         operation: u64,
         host: usize,
-        told: Box<Told>,
+        told: Box<Reply>,
     },
     ClientTurn {
         client: usize,
@@ -136,7 +136,7 @@ pub(super) enum Happening {
 /// Everything there is.
 pub(super) struct World {
     pub(super) now_us: u64,
-    queue: BTreeMap<(u64, u64), Happening>,
+    queue: BTreeMap<(u64, u64), SimEvent>,
     sequence: u64,
     moments: u64,
     pub(super) random: Random,
@@ -170,7 +170,7 @@ pub(super) struct World {
 }
 
 /// Runs one story to its end.
-fn run(plan: &Plan) -> Outcome<Seen> {
+fn run(plan: &Plan) -> RunResult<Seen> {
     let mut world = World::new(plan);
     world.begin();
     while world.violation.is_none() && world.done_us.is_none() {
@@ -237,22 +237,22 @@ impl World {
     fn begin(&mut self) {
         for host in 0..self.hosts.len() {
             let at_us = self.random.between(0, 100 * MS);
-            self.at(at_us, Happening::Start { host });
+            self.at(at_us, SimEvent::Start { host });
         }
         for client in 0..self.clients.len() {
-            self.at(client as u64 * MS, Happening::ClientTurn { client });
+            self.at(client as u64 * MS, SimEvent::ClientTurn { client });
         }
         for index in 0..self.faults.len() {
             let only = self.only_faults.as_ref();
             if only.is_none_or(|only| only.contains(&index)) {
-                self.at(self.faults[index].at_us, Happening::FaultBegins { index });
+                self.at(self.faults[index].at_us, SimEvent::FaultBegins { index });
             }
         }
         for watcher in 0..self.watchers.len() {
-            self.at(MS, Happening::Watch { watcher });
+            self.at(MS, SimEvent::Watch { watcher });
         }
-        self.at(0, Happening::Operate);
-        self.at(FAULTS_END_MS * MS, Happening::Heal);
+        self.at(0, SimEvent::Operate);
+        self.at(FAULTS_END_MS * MS, SimEvent::Heal);
         let (members, clients, records) = (self.hosts.len(), self.clients.len(), self.records);
         let weather = self.network.weather;
         self.note(|| {
@@ -261,14 +261,14 @@ impl World {
     }
 
     /// Lets something happen later.
-    pub(super) fn at(&mut self, at_us: u64, happening: Happening) {
+    pub(super) fn at(&mut self, at_us: u64, happening: SimEvent) {
         self.sequence += 1;
         self.queue
             .insert((at_us.max(self.now_us), self.sequence), happening);
     }
 
     /// Lets something happen after a while.
-    pub(super) fn after(&mut self, wait_us: u64, happening: Happening) {
+    pub(super) fn after(&mut self, wait_us: u64, happening: SimEvent) {
         self.at(self.now_us + wait_us, happening);
     }
 
@@ -310,15 +310,15 @@ impl World {
         self.happen(happening);
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn happen(&mut self, happening: SimEvent) {
         match happening {
-            Happening::Tick { host, life } => self.tick(host, life),
-            Happening::Turn { host, life } => self.turn(host, life),
-            Happening::Flushed { host, life } => self.flushed(host, life),
-            Happening::Start { host } => self.start(host),
-            Happening::Deliver { message } => self.deliver(message),
-            Happening::Request { host, request } => self.request(host, *request),
-            Happening::Answer {
+            SimEvent::Tick { host, life } => self.tick(host, life),
+            SimEvent::Turn { host, life } => self.turn(host, life),
+            SimEvent::Flushed { host, life } => self.flushed(host, life),
+            SimEvent::Start { host } => self.start(host),
+            SimEvent::Deliver { message } => self.deliver(message),
+            SimEvent::Request { host, request } => self.request(host, *request),
+            SimEvent::Answer {
                 client,
                 operation,
                 host,
@@ -326,18 +326,18 @@ impl World {
             } => {
                 self.answered(client, operation, host, &told);
             }
-            Happening::ClientTurn { client } => self.client_turn(client),
-            Happening::ClientPatience { client, attempt } => self.client_patience(client, attempt),
-            Happening::ClientAsksAgain { client, attempt } => {
+            SimEvent::ClientTurn { client } => self.client_turn(client),
+            SimEvent::ClientPatience { client, attempt } => self.client_patience(client, attempt),
+            SimEvent::ClientAsksAgain { client, attempt } => {
                 self.client_asks_again(client, attempt);
             }
-            Happening::FaultBegins { index } => self.fault_begins(index),
-            Happening::FaultEnds { index } => self.fault_ends(index),
-            Happening::WithoutHung { host, told } => self.without_hung(host, told),
-            Happening::Operate => self.operate(),
-            Happening::Watch { watcher } => self.watch(watcher),
-            Happening::Heal => self.heal(),
-            Happening::Look => self.look(),
+            SimEvent::FaultBegins { index } => self.fault_begins(index),
+            SimEvent::FaultEnds { index } => self.fault_ends(index),
+            SimEvent::WithoutHung { host, told } => self.without_hung(host, told),
+            SimEvent::Operate => self.operate(),
+            SimEvent::Watch { watcher } => self.watch(watcher),
+            SimEvent::Heal => self.heal(),
+            SimEvent::Look => self.look(),
         }
     }
 
@@ -347,7 +347,7 @@ impl World {
         self.check(spoke);
         for at_us in self.network.arrivals(self.now_us, message.from, message.to) {
             let message = message.clone();
-            self.at(at_us, Happening::Deliver { message });
+            self.at(at_us, SimEvent::Deliver { message });
         }
     }
 
@@ -415,7 +415,7 @@ impl World {
             }
             Kind::Halves => self.halves(true),
             Kind::Storm => {
-                self.network.weather = Weather {
+                self.network.weather = LinkQuality {
                     delay_us_max: 60 * MS,
                     slow_percent: 10,
                     late_requests_percent: 30,
@@ -446,7 +446,7 @@ impl World {
             }
         }
         self.hit.insert(index, hit);
-        self.at(until_us, Happening::FaultEnds { index });
+        self.at(until_us, SimEvent::FaultEnds { index });
     }
 
     fn fault_ends(&mut self, index: usize) {
@@ -465,7 +465,7 @@ impl World {
             Kind::CutOneWay(..) => self.network.mend(hit[0] as u64 + 1, hit[1] as u64 + 1),
             Kind::Isolate(_) => self.isolate(hit[0], false),
             Kind::Halves => self.halves(false),
-            Kind::Storm => self.network.weather = Weather::FAIR,
+            Kind::Storm => self.network.weather = LinkQuality::FAIR,
             Kind::Pause(_)
             | Kind::DiskStall(_)
             | Kind::Transfer(_)
@@ -502,8 +502,8 @@ impl World {
         }
     }
 
-    fn outcome(self) -> Outcome<Seen> {
-        Outcome {
+    fn outcome(self) -> RunResult<Seen> {
+        RunResult {
             healed_in_ms: self
                 .done_us
                 .zip(self.healed_us)

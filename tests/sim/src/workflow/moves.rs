@@ -18,7 +18,7 @@ use super::faults::{
     FAULTS_END_MS, Fault, HOLD_MS_MAX, LIVENESS_MS, ROUTERS, Schedule, TICK_MS, request,
 };
 use super::{Plan, Sabotage, Scenario, Seen, server::KEYS};
-use crate::{check::Violation, random::Random, stories::Outcome};
+use crate::{check::Violation, random::Random, stories::RunResult};
 
 /// What a router knows of the move.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,10 +54,10 @@ struct World<'a> {
     /// When a writer last could write, or a fault last explained that it could not.
     free_at_ms: u64,
     faults: Schedule,
-    outcome: Outcome<Seen>,
+    outcome: RunResult<Seen>,
 }
 
-pub(super) fn run(plan: &Plan, scenario: Scenario) -> Outcome<Seen> {
+pub(super) fn run(plan: &Plan, scenario: Scenario) -> RunResult<Seen> {
     let mut world = World::new(plan, scenario);
     while world.outcome.violation.is_none() && !world.coordinator.workflow().is_finished() {
         world.now_ms += TICK_MS;
@@ -100,9 +100,9 @@ impl<'a> World<'a> {
             truth,
             leaderless_until_ms: 0,
             free_at_ms: 0,
-            outcome: Outcome {
+            outcome: RunResult {
                 faults: faults.count,
-                ..Outcome::default()
+                ..RunResult::default()
             },
             faults,
         }

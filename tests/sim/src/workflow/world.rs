@@ -10,7 +10,7 @@ use super::faults::{
 };
 use super::server::{KEYS, Key, Row, Rows, Server, Write};
 use super::{Plan, Sabotage, Scenario, Seen, checks};
-use crate::{check::Violation, random::Random, stories::Outcome};
+use crate::{check::Violation, random::Random, stories::RunResult};
 
 /// What a router knows of the keyspace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,10 +46,10 @@ struct World<'a> {
     faults: Schedule,
     /// The schemas of the keyspace's shards at the start.
     first_schemas: Vec<String>,
-    outcome: Outcome<Seen>,
+    outcome: RunResult<Seen>,
 }
 
-pub(super) fn run(plan: &Plan) -> Outcome<Seen> {
+pub(super) fn run(plan: &Plan) -> RunResult<Seen> {
     let mut world = World::new(plan);
     while world.outcome.violation.is_none() && !world.coordinator.workflow().is_finished() {
         world.now_ms += TICK_MS;
@@ -111,9 +111,9 @@ impl<'a> World<'a> {
             routers: Default::default(),
             leaderless_until_ms: 0,
             free_at_ms: 0,
-            outcome: Outcome {
+            outcome: RunResult {
                 faults: faults.count,
-                ..Outcome::default()
+                ..RunResult::default()
             },
             faults,
             random: run,

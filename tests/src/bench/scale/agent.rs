@@ -19,7 +19,7 @@ use vt_proto::wire::{self, agent_uplink_client::AgentUplinkClient, desired::Goal
 
 use crate::bench::{
     agents::{self, TABLETS_PER_SET},
-    client::Door,
+    client::ApiEndpoint,
 };
 
 /// Agents in the field give up after a second. Here thousands share a thread and a machine, so that a late answer is mostly
@@ -38,7 +38,7 @@ const FORMER_SERVERS: usize = 3;
 
 /// What all agents of a run share.
 pub struct Fleet {
-    pub members: Vec<Door>,
+    pub members: Vec<ApiEndpoint>,
     pub tablets: usize,
     pub period: Duration,
     /// What each tablet has written as primary.
@@ -58,7 +58,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    pub fn new(members: Vec<Door>, tablets: usize, period: Duration) -> Self {
+    pub fn new(members: Vec<ApiEndpoint>, tablets: usize, period: Duration) -> Self {
         Self {
             members,
             tablets,
@@ -127,7 +127,7 @@ impl Agent {
     }
 
     /// One stream, from its opening to its end.
-    async fn line(&mut self, member: &Door, attached: &mut bool) -> anyhow::Result<()> {
+    async fn line(&mut self, member: &ApiEndpoint, attached: &mut bool) -> anyhow::Result<()> {
         let channel = member
             .endpoint_of_agents()?
             .connect_timeout(PATIENCE)

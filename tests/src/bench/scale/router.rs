@@ -21,7 +21,7 @@ use vt_proto::wire::{
     routing_update::Update,
 };
 
-use crate::bench::client::Door;
+use crate::bench::client::ApiEndpoint;
 
 /// How long news may take to reach everybody before the benchmark gives up.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ pub struct Routers {
 
 impl Routers {
     /// Opens the watches; each router has the whole state when this returns.
-    pub async fn open(members: &[Door], count: usize) -> anyhow::Result<Self> {
+    pub async fn open(members: &[ApiEndpoint], count: usize) -> anyhow::Result<Self> {
         let board = Arc::new(Board::default());
         let mut tasks = JoinSet::new();
         for (number, member) in members.iter().cycle().take(count).enumerate() {

@@ -6,7 +6,7 @@ use crate::chaos::{
     host::Program::{Agent, Coordinator, Mysqld},
     row::{Row, row},
     step::{
-        Step::{
+        ScenarioStep::{
             self, BackedUp, BeginBackup, Moves, Pause, Signal, Start, SwitchoverWhenFit, Told,
             Writes,
         },
@@ -14,7 +14,7 @@ use crate::chaos::{
     },
 };
 
-const BEGUN: Step = Told("backup.begun");
+const BEGUN: ScenarioStep = Told("backup.begun");
 
 pub const ROWS: &[Row] = &[
     with_a_backup(
@@ -88,7 +88,7 @@ const fn with_a_backup(
     number: &'static str,
     name: &'static str,
     expected: &'static str,
-    steps: &'static [Step],
+    steps: &'static [ScenarioStep],
 ) -> Row {
     row(number, name, expected, steps)
         .gap(2_000)

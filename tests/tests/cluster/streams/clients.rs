@@ -32,12 +32,12 @@ fn mysql_program(name: &str) -> anyhow::Result<Command> {
 }
 
 /// A client that prints what it reads.
-pub struct Reader {
+pub struct StreamClient {
     child: Child,
     output: PathBuf,
 }
 
-impl Reader {
+impl StreamClient {
     fn start(cluster: &LocalCluster, mut command: Command) -> anyhow::Result<Self> {
         let output = cluster
             .dir()

@@ -6,7 +6,7 @@ use serde_json::Value;
 use vt_kit::eventually;
 
 use super::{KEYSPACE, Shop, WITNESS, ask, fails, load, position, user};
-use crate::{on_call::until_doctor_says, streams::clients::Reader};
+use crate::{on_call::until_doctor_says, streams::clients::StreamClient};
 
 const ITEM: &str = "commerce.item";
 
@@ -328,7 +328,7 @@ pub async fn survives_faults_and_reverts(shop: &Shop<'_>) -> anyhow::Result<()> 
         "{after}"
     );
 
-    let mut reader = Reader::mysqlbinlog(shop.cluster, &streamer, &have, "--to-last-log")?;
+    let mut reader = StreamClient::mysqlbinlog(shop.cluster, &streamer, &have, "--to-last-log")?;
     eventually("the reader ends", async || Ok(reader.ended()?.is_some())).await?;
     let text = reader.text()?;
     ensure!(

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use vt_kit::eventually;
 
 use super::{KEYSPACE, Shop, ask, fails, load, position, user};
-use crate::streams::clients::Reader;
+use crate::streams::clients::StreamClient;
 
 const SHARDS: usize = 4;
 
@@ -203,7 +203,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load
     load::touch_all(login, KEYSPACE).await?;
 
     let streamer = user(shop.cluster, "cdc", "read,stream:*").await?;
-    let mut reader = Reader::mysqlbinlog(
+    let mut reader = StreamClient::mysqlbinlog(
         shop.cluster,
         &streamer,
         &position(&streamer).await?,

@@ -16,7 +16,7 @@ type Case = (
     &'static str,
 );
 
-fn step(host: &Host) -> Step {
+fn step(host: &Host) -> NextStep {
     alone(
         &host.observed,
         &host.persisted,
@@ -340,7 +340,7 @@ fn a_coordinator_has_the_first_word() {
     let mut host = Host::replica();
     host.down();
     host.memory.goal_since = Some((Generation(20), host.now_ms));
-    assert_eq!(step(&host), Step::rest());
+    assert_eq!(step(&host), NextStep::rest());
     host.now_ms += PATIENCE_MS;
     assert_eq!(step(&host).action, Some(Action::StartMysqld));
 }

@@ -179,7 +179,7 @@ fn a_former_primary_stays_one_until_its_data_were_looked_at() {
     host.observed.process = Process::Held {
         why: "missing".into(),
     };
-    assert_eq!(host.step(), Step::blocked("missing"));
+    assert_eq!(host.step(), NextStep::blocked("missing"));
     host.observed.process = Process::Absent;
     let doubt = Record::InDoubt;
     assert_eq!(host.step().action, Some(Action::Persist(doubt.clone())));
@@ -191,5 +191,5 @@ fn a_former_primary_stays_one_until_its_data_were_looked_at() {
     host.desired.goal = primary_goal();
     assert_eq!(host.step().action, None, "never as a primary");
     let nobody = converge(&host.observed, &host.persisted, &host.memory, None, 0);
-    assert_eq!(nobody, Step::rest(), "nor without an order");
+    assert_eq!(nobody, NextStep::rest(), "nor without an order");
 }

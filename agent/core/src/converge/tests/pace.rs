@@ -125,7 +125,7 @@ fn a_candidate_begins_a_new_binary_log_beforehand() {
             Some(Generation(21)),
             "the switchover does without one that cannot be begun: {outcome:?}"
         );
-        assert_eq!(host.step(), Step::rest());
+        assert_eq!(host.step(), NextStep::rest());
         candidate(&mut host);
         assert_eq!(host.claims().prepared, None, "another switchover");
         assert_eq!(host.step().action, Some(begins));

@@ -8,7 +8,7 @@ use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::probe::{Estimate, Probe};
 use crate::sharding::plan::query::Query;
 use crate::sharding::plan::types::TypeProbe;
-use crate::sharding::plan::{Answer, Answers, NewIds, Part, Question, Scatter, Step};
+use crate::sharding::plan::{Answer, Answers, NewIds, Part, Question, Scatter, WriteStep};
 
 use crate::sharding::refusal::Refusal;
 
@@ -27,7 +27,7 @@ pub struct QuestionLog<'a> {
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
     /// Steps that follow those of the write, whichever these are.
-    pub last_steps: RefCell<Vec<Step>>,
+    pub last_steps: RefCell<Vec<WriteStep>>,
     /// See [`crate::sharding::Plan::rows_expected`].
     pub rows_expected: Cell<Option<u64>>,
     /// Of the client's own text, which is routed first.

@@ -9,7 +9,7 @@ use vt_vschema::{CompiledTable, TableVindex};
 use super::column_values::keeps_value;
 use super::insert_rows::{InsertRows, Row};
 use crate::sharding::context::Statement;
-use crate::sharding::plan::{Part, Route, Step, StepKind};
+use crate::sharding::plan::{Part, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{RoutedTable, changed, path};
@@ -222,7 +222,7 @@ impl<'s, 'a> Insert<'s, 'a> {
 }
 
 /// These steps, and then the parts that make the client's count.
-pub fn with_steps(mut steps: Vec<Step>, mut parts: Vec<Part>) -> Route {
+pub fn with_steps(mut steps: Vec<WriteStep>, mut parts: Vec<Part>) -> Route {
     if steps.is_empty() {
         return match parts.len() {
             1 => Route::One(parts.remove(0)),
@@ -230,6 +230,6 @@ pub fn with_steps(mut steps: Vec<Step>, mut parts: Vec<Part>) -> Route {
         };
     }
     let parts = parts.into_iter().map(StepKind::Part);
-    steps.extend(parts.map(|part| Step::new(part, true)));
+    steps.extend(parts.map(|part| WriteStep::new(part, true)));
     Route::Steps(steps)
 }

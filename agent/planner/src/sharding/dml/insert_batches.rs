@@ -14,7 +14,7 @@ use super::insert_source::{SourceColumn, SourceQuery, target_columns};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Step, StepKind};
+use crate::sharding::plan::{Answer, StepKind, WriteStep};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::{add_condition, resolved};
 use crate::sharding::table::{self, identity};
@@ -63,7 +63,7 @@ impl<'s, 'a> Batches<'s, 'a> {
     }
 
     /// None: no column divides the rows.
-    pub fn steps(&self) -> Result<Option<Vec<Step>>, Refusal> {
+    pub fn steps(&self) -> Result<Option<Vec<WriteStep>>, Refusal> {
         let statement = self.source.insert.statement;
         let (columns, is_descending) = self.columns()?;
         for column in columns {
@@ -81,7 +81,7 @@ impl<'s, 'a> Batches<'s, 'a> {
             let steps = ranges.iter().map(|range| {
                 let mut splices = Splices::default();
                 add_condition(statement.tree, self.source.block.node, range, &mut splices);
-                Step::new(
+                WriteStep::new(
                     StepKind::Statement(splices.apply(statement.sql).bytes),
                     true,
                 )

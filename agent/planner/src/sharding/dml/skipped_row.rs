@@ -8,7 +8,7 @@ use vt_vschema::{
 
 use super::insert::Insert;
 use crate::sharding::lookup::{entry, insertion, is_apart};
-use crate::sharding::plan::{Step, StepKind};
+use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::{details, owners};
 
@@ -22,7 +22,7 @@ pub struct Duplicate {
 }
 
 /// Steps that change nothing, and raise warning 1062.
-pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Step>, Refusal> {
+pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<WriteStep>, Refusal> {
     let Insert {
         statement, table, ..
     } = insert;
@@ -60,5 +60,5 @@ pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Step>
     };
     let ignoring = insertion(lookup, table, entries)
         .map(|it| [b"INSERT IGNORE", &it["INSERT".len()..]].concat());
-    Ok(ignoring.map(|it| Step::new(kind(it), false)).collect())
+    Ok(ignoring.map(|it| WriteStep::new(kind(it), false)).collect())
 }

@@ -30,7 +30,7 @@ use crate::sharding::context::{Statement, with_context};
 use crate::sharding::lookup;
 use crate::sharding::plan::entries::{ANY_SHARD, Entries, Entry};
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answers, Plan, Route, Step, StepKind};
+use crate::sharding::plan::{Answers, Plan, Route, StepKind, WriteStep};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
@@ -102,8 +102,8 @@ pub fn ids_in_owner(
     })
 }
 
-fn ahead(sql: Vec<u8>) -> Step {
-    Step::new(StepKind::Lookup(sql), false)
+fn ahead(sql: Vec<u8>) -> WriteStep {
+    WriteStep::new(StepKind::Lookup(sql), false)
 }
 
 /// A consistent lookup vindex, and the table that owns it.
@@ -131,14 +131,15 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
     }
 
     /// In the place of a deletion.
-    pub fn leave(&self, gone: &[Entry]) -> Vec<Step> {
+    pub fn leave(&self, gone: &[Entry]) -> Vec<WriteStep> {
         let chunks = gone.chunks(ENTRIES_PER_STATEMENT);
-        let steps = chunks.map(|it| Step::new(StepKind::Leave(self.entries(it.to_vec())), false));
+        let steps =
+            chunks.map(|it| WriteStep::new(StepKind::Leave(self.entries(it.to_vec())), false));
         steps.collect()
     }
 
     /// Inserts new entries, in the place of orphans with the same values. `leaving` is a condition for rows that give their value up, or empty.
-    pub fn insert(&self, new: Vec<Entry>, leaving: &[u8]) -> Result<Vec<Step>, Refusal> {
+    pub fn insert(&self, new: Vec<Entry>, leaving: &[u8]) -> Result<Vec<WriteStep>, Refusal> {
         let (mut steps, mut afterwards) = (Vec::new(), Vec::new());
         for new in new
             .chunks(ENTRIES_PER_STATEMENT)
@@ -154,7 +155,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             let old = self.entries(taken.cloned().collect());
             if !old.rows.is_empty() {
                 let marking = self.marking(&old.rows, new);
-                afterwards.push(Step::new(StepKind::TakeOver { old, marking }, false));
+                afterwards.push(WriteStep::new(StepKind::TakeOver { old, marking }, false));
             }
             steps.extend(deletion(self.lookup, self.used, &orphans).map(ahead));
         }
@@ -187,7 +188,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
     }
 
     /// After the client's commit.
-    fn tidy(&self, gone: &[Entry]) -> Result<Vec<Step>, Refusal> {
+    fn tidy(&self, gone: &[Entry]) -> Result<Vec<WriteStep>, Refusal> {
         // A unique value may have another id by now.
         let width = self.width() + usize::from(!self.lookup.is_unique);
         let (mut old, settled) =

@@ -5,7 +5,7 @@ use vt_sql::{
     splice::Splices,
     syntax::{
         Function, NodeId, NodeKind, Operator,
-        names::{Owner, Place, Source, is_repeatable_with_subqueries, stored_function},
+        names::{ConditionPlace, Owner, Source, is_repeatable_with_subqueries, stored_function},
     },
     value::Form,
 };
@@ -32,7 +32,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     let blocks = statement.names.blocks.iter();
     let found = blocks
         .flat_map(|it| &it.conditions)
-        .filter(|it| it.place == Place::Where)
+        .filter(|it| it.place == ConditionPlace::Where)
         .find_map(|it| extreme(statement, all, it.node));
     let Some(found) = found.filter(|_| may_reduce(statement, all)) else {
         return Ok(Unchanged);

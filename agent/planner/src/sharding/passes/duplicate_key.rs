@@ -25,7 +25,7 @@ use crate::sharding::dml::skipped_row::{self, Duplicate};
 use crate::sharding::dml::{computed_values, explicit_ids, keyspace_ids};
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::plan::query::{Item, Query};
-use crate::sharding::plan::{Answer, Route, Step, StepKind};
+use crate::sharding::plan::{Answer, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::literal::{Key, stored_literal};
@@ -89,7 +89,7 @@ pub fn unique_keys(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassR
     if given.rows.len() > 1 {
         let rows = given.rows.iter().map(|row| {
             let text = alone(insert, row.node);
-            Step::new(StepKind::Statement(text), true)
+            WriteStep::new(StepKind::Statement(text), true)
         });
         return planned(Route::Steps(rows.collect()));
     }
@@ -145,7 +145,7 @@ pub fn conflicts(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassRes
             let condition = conflicts.condition(insert);
             let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
             let steps = [sql, statement.sql.to_vec()];
-            let steps = steps.map(|it| Step::new(StepKind::Statement(it), true));
+            let steps = steps.map(|it| WriteStep::new(StepKind::Statement(it), true));
             planned(Route::Steps(steps.into()))
         }
         Kind::Updates(changes) => update_conflict(insert, given, &conflicts, changes),
@@ -175,7 +175,7 @@ fn update_conflict(
         ));
     }
     let text = update(insert, given, changes, &conflicts.condition(insert))?;
-    let mut step = Step::new(StepKind::Statement(text), true);
+    let mut step = WriteStep::new(StepKind::Statement(text), true);
     step.twice = true;
     let trial = trial(insert, conflicts, changes)?;
     planned(Route::Steps(trial.into_iter().chain([step]).collect()))
@@ -398,7 +398,7 @@ fn trial(
     insert: &Insert<'_, '_>,
     conflicts: &Conflicts<'_>,
     changes: NodeId,
-) -> Result<Option<Step>, Refusal> {
+) -> Result<Option<WriteStep>, Refusal> {
     let (statement, tree) = (insert.statement, insert.statement.tree);
     let ([shard], Some(first), true) = (
         &conflicts.shards[0][..],
@@ -421,7 +421,7 @@ fn trial(
         ]
         .concat(),
     );
-    Ok(Some(Step::new(
+    Ok(Some(WriteStep::new(
         StepKind::Part(target.spliced(statement, splices)),
         false,
     )))

@@ -16,7 +16,7 @@ use crate::sharding::dml::insert_rows::InsertRows;
 use crate::sharding::lookup::consistent::ConsistentLookup;
 use crate::sharding::lookup::{deletion, entry, insertion};
 use crate::sharding::plan::entries::Entry;
-use crate::sharding::plan::{Step, StepKind};
+use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::{RoutedTable, only_changed};
 
@@ -25,7 +25,7 @@ pub fn inserted(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
     ids: &[KeyspaceId],
-) -> Result<Vec<Step>, Refusal> {
+) -> Result<Vec<WriteStep>, Refusal> {
     let statement = insert.statement;
     let mut steps = Vec::new();
     for (vindex, lookup) in insert.vschema.owned_lookups() {
@@ -46,8 +46,8 @@ pub fn inserted(
     Ok(steps)
 }
 
-pub fn uncounted(sql: Vec<u8>) -> Step {
-    Step::new(StepKind::Statement(sql), false)
+pub fn uncounted(sql: Vec<u8>) -> WriteStep {
+    WriteStep::new(StepKind::Statement(sql), false)
 }
 
 /// Whether a statement changes what leads to the rows of this table.

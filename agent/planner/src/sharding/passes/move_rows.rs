@@ -14,7 +14,7 @@ use super::update_delete::sets_key;
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::dml::by_key::{Change, MatchedRow};
-use crate::sharding::plan::{Step, StepKind};
+use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
 use crate::sharding::table::{RoutedTable, only_changed, owners};
@@ -51,7 +51,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         let rows: Vec<&MatchedRow<'_>> = rows.iter().collect();
         let condition = change.condition(&rows);
         let sql = [b"DELETE FROM ", &table[..], b" WHERE ", &condition].concat();
-        steps.push(Step::new(StepKind::Statement(sql), true));
+        steps.push(WriteStep::new(StepKind::Statement(sql), true));
     }
     let insertions = moving
         .chunks(ROWS_PER_STATEMENT)

@@ -5,7 +5,7 @@ use vt_sql::syntax::NodeKind;
 use crate::sharding::context::Statement;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::plan::{Route, StepKind, WriteStep};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 
@@ -118,9 +118,9 @@ pub fn nested(
 /// Nested writes, whose rows count for the client, between steps that are planned already.
 pub fn nested_writes(
     statement: &Statement<'_>,
-    mut steps: Vec<Step>,
+    mut steps: Vec<WriteStep>,
     texts: impl IntoIterator<Item = Vec<u8>>,
-    last: Vec<Step>,
+    last: Vec<WriteStep>,
 ) -> PassResult {
     nested(statement, texts, |routes| {
         steps.extend(routes.into_iter().flat_map(counted).chain(last));
@@ -129,7 +129,7 @@ pub fn nested_writes(
 }
 
 /// The parts of a plan as steps.
-fn counted(route: Route) -> Vec<Step> {
+fn counted(route: Route) -> Vec<WriteStep> {
     let parts = match route {
         Route::One(part) => vec![part],
         Route::Each(parts) | Route::Appended(parts) => parts,
@@ -137,6 +137,6 @@ fn counted(route: Route) -> Vec<Step> {
         Route::Anywhere | Route::Merged(_) | Route::Ask(_) => Vec::new(),
     };
     let parts = parts.into_iter().map(StepKind::Part);
-    let parts = parts.map(|part| Step::new(part, true));
+    let parts = parts.map(|part| WriteStep::new(part, true));
     parts.collect()
 }

@@ -16,7 +16,7 @@ use crate::sharding::dml::column_values::ColumnValues;
 use crate::sharding::dml::computed_values;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
-use crate::sharding::plan::{Route, Step, StepKind};
+use crate::sharding::plan::{Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::sql::rename::{Rename, renamed};
@@ -149,7 +149,7 @@ fn each(
     let steps = shards.map(|shard| {
         let target = Target::at(&copied.keyspace, shard);
         let part = target.part(statement, all, Some(shard))?;
-        Ok(Step::new(StepKind::Part(part), shard == 0))
+        Ok(WriteStep::new(StepKind::Part(part), shard == 0))
     });
     planned(Route::Steps(steps.collect::<Result<_, Refusal>>()?))
 }
@@ -186,7 +186,7 @@ fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult 
         statement.names,
         &[rename(copied, source)],
     );
-    planned(Route::Steps(vec![Step::new(
+    planned(Route::Steps(vec![WriteStep::new(
         StepKind::Statement(text),
         true,
     )]))

@@ -16,7 +16,7 @@ use crate::sharding::dml::column_values::{ColumnValues, keeps_value};
 use crate::sharding::dml::computed_values;
 use crate::sharding::dml::insert::Insert;
 use crate::sharding::dml::insert_rows::InsertRows;
-use crate::sharding::plan::{NewIds, Part, Question, Route, Step, StepKind};
+use crate::sharding::plan::{NewIds, Part, Question, Route, StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, is_literal};
 use crate::sharding::table::{RoutedTable, changed};
@@ -189,7 +189,7 @@ pub fn raise_afterwards(statement: &Statement<'_>, table: &RoutedTable<'_>) {
         table: table.name.clone(),
     };
     let (step, mut steps) = (
-        Step::new(raise, false),
+        WriteStep::new(raise, false),
         statement.questions.last_steps.borrow_mut(),
     );
     if !steps.contains(&step) {

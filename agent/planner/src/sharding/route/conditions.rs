@@ -3,7 +3,7 @@
 
 use vt_sql::syntax::{
     Literal, NodeId, NodeKind, Operator,
-    names::{Place, Value},
+    names::{ConditionPlace, Value},
 };
 use vt_vschema::vindex::{Function, Reads};
 
@@ -101,17 +101,21 @@ pub fn is_impossible(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool 
                 && matches!(values, [Key::Integer(one), Key::Integer(other)] if one != other)
     };
     let conditions = names.block(names.table(used.id).block).conditions.iter();
-    conditions.filter(|it| it.place == Place::Where).any(|it| {
-        let mut sides = tree.children(it.node);
-        match (tree.kind(it.node), sides.next(), sides.next()) {
-            (NodeKind::Operator(Operator::Equal), Some(left), Some(right)) => differs(left, right),
-            (NodeKind::In { negated: false }, Some(left), Some(list)) => {
-                tree.children(list).all(|it| differs(left, it))
+    conditions
+        .filter(|it| it.place == ConditionPlace::Where)
+        .any(|it| {
+            let mut sides = tree.children(it.node);
+            match (tree.kind(it.node), sides.next(), sides.next()) {
+                (NodeKind::Operator(Operator::Equal), Some(left), Some(right)) => {
+                    differs(left, right)
+                }
+                (NodeKind::In { negated: false }, Some(left), Some(list)) => {
+                    tree.children(list).all(|it| differs(left, it))
+                }
+                (NodeKind::In { .. }, _, Some(list)) => tree.children(list).all(is_null),
+                (kind, ..) => kind == NodeKind::Literal(Literal::False),
             }
-            (NodeKind::In { .. }, _, Some(list)) => tree.children(list).all(is_null),
-            (kind, ..) => kind == NodeKind::Literal(Literal::False),
-        }
-    })
+        })
 }
 
 fn is_closed(choices: &Choices<'_>) -> bool {

@@ -2,7 +2,7 @@
 
 use vt_sql::syntax::{
     NodeId, NodeKind,
-    names::{Block, ColumnName, Place, TableId, Value, gathers},
+    names::{Block, ColumnName, ConditionPlace, TableId, Value, gathers},
 };
 use vt_vschema::vindex::{Function, Lookup};
 
@@ -70,7 +70,7 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
     };
     let mut links: Vec<_> = equal.collect();
     let conditions = names.blocks.iter().flat_map(|it| &it.conditions);
-    for condition in conditions.filter(|it| it.place == Place::Where) {
+    for condition in conditions.filter(|it| it.place == ConditionPlace::Where) {
         let sides: Vec<NodeId> = tree.children(condition.node).collect();
         let (NodeKind::In { negated: false }, [left, right]) =
             (tree.kind(condition.node), &sides[..])

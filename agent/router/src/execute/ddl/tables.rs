@@ -6,7 +6,9 @@ use std::rc::Rc;
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
 use vt_planner::catalogue::{self, Definition, KeyPart, TableFacts, Verb};
-use vt_planner::sharding::{Plan, Refusal, Route, Sequence, SequenceKind, Shard, Step, StepKind};
+use vt_planner::sharding::{
+    Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
+};
 use vt_sql::splice::{qualified, quoted};
 use vt_vschema::CompiledKeyspace;
 
@@ -65,8 +67,8 @@ impl TableDdl {
     }
 }
 
-pub(super) fn inner_step(sql: Vec<u8>) -> Step {
-    Step::new(StepKind::Statement(sql), true)
+pub(super) fn inner_step(sql: Vec<u8>) -> WriteStep {
+    WriteStep::new(StepKind::Statement(sql), true)
 }
 
 impl<'a> DdlRun<'_, 'a> {

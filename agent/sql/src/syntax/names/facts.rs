@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::super::node::{JoinKind, Literal, NodeId, NodeKind, Operator, Prefix};
 use super::walk::{Joined, Walker};
-use super::{BlockId, ColumnName, Condition, Fact, Owner, Place, TableId, Value};
+use super::{BlockId, ColumnName, Condition, ConditionPlace, Fact, Owner, TableId, Value};
 
 impl Walker<'_> {
     /// Called when all columns are known.
@@ -91,7 +91,7 @@ impl Walker<'_> {
 
     /// Whether rows of the table that fail the condition can be left out.
     pub(super) fn limits(&self, condition: Condition, table: TableId, block: BlockId) -> bool {
-        let Place::On(node) = condition.place else {
+        let ConditionPlace::On(node) = condition.place else {
             return true;
         };
         let join = self.joins[block.0].iter().find(|join| join.node == node);
@@ -117,7 +117,7 @@ impl Walker<'_> {
         let mut conditions = block.conditions.iter();
         conditions.any(|it| {
             let mut sides = self.tree.children(it.node);
-            it.place == Place::Where
+            it.place == ConditionPlace::Where
                 && match self.tree.kind(it.node) {
                     NodeKind::Operator(Operator::Equal) => sides.any(is_supplied),
                     NodeKind::In { negated: false } => sides.next().is_some_and(is_supplied),
@@ -157,7 +157,7 @@ impl Walker<'_> {
         };
         let condition = Condition {
             node: using,
-            place: Place::On(join.node),
+            place: ConditionPlace::On(join.node),
         };
         for name in self.tree.children(using) {
             let name = self.tree.span(name);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::super::node::{Function, JoinKind, NodeId, NodeKind};
 use super::super::tree::Tree;
 use super::walk::{Joined, Walker};
-use super::{BlockId, Condition, Filter, Owner, Place, TableId};
+use super::{BlockId, Condition, ConditionPlace, Filter, Owner, TableId};
 use crate::builtin::is_builtin;
 
 /// Functions that answer otherwise the next time, on another server, or that do something.
@@ -135,8 +135,8 @@ impl Walker<'_> {
             _ => false,
         };
         let asked = match condition.place {
-            Place::Where => None,
-            Place::On(node) => joins.iter().find(|join| join.node == node),
+            ConditionPlace::Where => None,
+            ConditionPlace::On(node) => joins.iter().find(|join| join.node == node),
         };
         joins.iter().filter(supplies).all(|join| {
             // That of the condition itself comes after it.

@@ -8,7 +8,8 @@ use std::ops::Range;
 use super::super::node::{Function, JoinKind, NodeId, NodeKind, Operator};
 use super::super::tree::Tree;
 use super::{
-    Block, BlockId, ColumnUse, Columns, Condition, Names, Owner, Place, Source, TableId, TableUse,
+    Block, BlockId, ColumnUse, Columns, Condition, ConditionPlace, Names, Owner, Source, TableId,
+    TableUse,
 };
 use crate::token::Span;
 
@@ -241,19 +242,19 @@ impl<'a> Walker<'a> {
             let node = self.joins[block.0][index].node;
             if let Some(on) = self.child(node, NodeKind::On) {
                 self.expression(on, block, Clause::Any);
-                self.conditions(on, block, Place::On(node));
+                self.conditions(on, block, ConditionPlace::On(node));
             }
         }
     }
 
     fn where_conditions(&mut self, parent: NodeId, block: BlockId) {
         if let Some(condition) = self.child(parent, NodeKind::Where) {
-            self.conditions(condition, block, Place::Where);
+            self.conditions(condition, block, ConditionPlace::Where);
         }
     }
 
     /// All that AND connects below a node.
-    fn conditions(&mut self, id: NodeId, block: BlockId, place: Place) {
+    fn conditions(&mut self, id: NodeId, block: BlockId, place: ConditionPlace) {
         for child in self.tree.children(id) {
             let node = self.tree.bare(child);
             if self.tree.kind(node) == NodeKind::Operator(Operator::And) {

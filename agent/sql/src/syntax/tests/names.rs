@@ -6,7 +6,9 @@ use std::fmt::Write as _;
 
 use super::parse_in;
 use crate::syntax::Tree;
-use crate::syntax::names::{ColumnName, Columns, Names, Owner, Place, Source, TableId, Value};
+use crate::syntax::names::{
+    ColumnName, Columns, ConditionPlace, Names, Owner, Source, TableId, Value,
+};
 
 /// The columns of some tables.
 #[derive(Default)]
@@ -85,8 +87,8 @@ fn describe(sql: &str, known: &KnownColumns<'_>) -> String {
         }
         for condition in &block.conditions {
             let place = match condition.place {
-                Place::Where => "where",
-                Place::On(_) => "on",
+                ConditionPlace::Where => "where",
+                ConditionPlace::On(_) => "on",
             };
             let _ = writeln!(text, "  {place} {}", all.text(tree.span(condition.node)));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{DELETE_ROWS, Rows, Size, TableMap, WRITE_ROWS, body, is_insert, little_endian};
 use crate::binlog::{EVENT_HEADER_LENGTH, EventType, edit};
 use crate::reader::put_lenenc;
-use crate::{Malformed, Reader};
+use crate::{Malformed, PayloadReader};
 
 /// Optional fields of a table map: the key's columns, without and with the lengths of their prefixes.
 const PRIMARY_KEY: u8 = 8;
@@ -44,7 +44,7 @@ impl KeyedTable {
         reader.take(map.sizes.len().div_ceil(8))?;
         let mut key = Vec::new();
         while !reader.is_empty() {
-            let (kind, mut field) = (reader.u8()?, Reader::new(reader.lenenc_bytes()?));
+            let (kind, mut field) = (reader.u8()?, PayloadReader::new(reader.lenenc_bytes()?));
             while matches!(kind, PRIMARY_KEY | PRIMARY_KEY_WITH_PREFIXES) && !field.is_empty() {
                 key.push(field.lenenc()? as usize);
                 if kind == PRIMARY_KEY_WITH_PREFIXES {
@@ -68,11 +68,15 @@ impl KeyedTable {
         Vec::from_iter(self.key.iter().filter_map(|at| *row.get(at)?)).concat()
     }
 
-    fn columns<'a>(&self, reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
+    fn columns<'a>(&self, reader: &mut PayloadReader<'a>) -> Result<&'a [u8], Malformed> {
         reader.take(self.map.sizes.len().div_ceil(8))
     }
 
-    fn row<'a>(&self, columns: &[u8], reader: &mut Reader<'a>) -> Result<Row<'a>, Malformed> {
+    fn row<'a>(
+        &self,
+        columns: &[u8],
+        reader: &mut PayloadReader<'a>,
+    ) -> Result<Row<'a>, Malformed> {
         let present = self
             .map
             .sizes
@@ -87,9 +91,9 @@ impl KeyedTable {
             let length = match *size {
                 _ if is_set(nulls, row.len()) => None,
                 Size::Fixed(length) => Some(length),
-                Size::Prefixed(width) => {
-                    Some(width + little_endian(Reader::new(reader.rest()).take(width)?) as usize)
-                }
+                Size::Prefixed(width) => Some(
+                    width + little_endian(PayloadReader::new(reader.rest()).take(width)?) as usize,
+                ),
             };
             row.insert(at, length.map(|it| reader.take(it)).transpose()?);
         }
@@ -101,7 +105,7 @@ impl KeyedTable {
     /// The row as an event has it, behind the list of its columns. It keeps the other columns of `before`, an earlier result.
     #[must_use]
     pub fn encode(&self, row: &Row<'_>, before: &[u8]) -> Vec<u8> {
-        let reader = &mut Reader::new(before);
+        let reader = &mut PayloadReader::new(before);
         let mut all = self
             .columns(reader)
             .and_then(|it| self.row(it, reader))

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use super::{Event, statement, table_of};
 use crate::{
-    Malformed, Reader,
+    Malformed, PayloadReader,
     binlog::{EVENT_HEADER_LENGTH, EventHeader, EventType, edit::content},
 };
 
@@ -26,13 +26,14 @@ impl<'a> Payload<'a> {
         if EventHeader::parse(event)?.kind != EventType::TRANSACTION_PAYLOAD {
             return Ok(None);
         }
-        let (mut reader, mut compression) = (Reader::new(content(event, has_checksum)), None);
+        let (mut reader, mut compression) =
+            (PayloadReader::new(content(event, has_checksum)), None);
         reader.take(EVENT_HEADER_LENGTH)?;
         loop {
             match reader.lenenc()? {
                 FIELD_END => break,
                 FIELD_COMPRESSION => {
-                    compression = Some(Reader::new(reader.lenenc_bytes()?).lenenc()?)
+                    compression = Some(PayloadReader::new(reader.lenenc_bytes()?).lenenc()?)
                 }
                 _ => _ = reader.lenenc_bytes()?,
             }
@@ -60,7 +61,7 @@ impl<'a> Payload<'a> {
             return Err(DAMAGED);
         }
         let found = match header.kind {
-            EventType::QUERY => statement(Reader::new(&self.event[EVENT_HEADER_LENGTH..]))?,
+            EventType::QUERY => statement(PayloadReader::new(&self.event[EVENT_HEADER_LENGTH..]))?,
             EventType::TABLE_MAP => {
                 let (schema, table) = table_of(&self.event)?;
                 Event::Table { schema, table }

@@ -12,7 +12,7 @@ use vt_proto::{
 
 use super::{
     Member, MemberStatus, MessageRefused, Output, Part,
-    membership::{self, Step, View},
+    membership::{self, MembershipStep, View},
     transfer::{CHUNK_BYTES, Fate, SNAPSHOT_BYTES_MAX},
 };
 use crate::{
@@ -191,13 +191,13 @@ impl Member {
         });
         self.membership_waits = None;
         match step {
-            Step::Nothing => {}
-            Step::Wait(why) => self.membership_waits = Some(why),
+            MembershipStep::Nothing => {}
+            MembershipStep::Wait(why) => self.membership_waits = Some(why),
             // A proposal that is not taken is made again at the next tick.
-            Step::Change(changes) => drop(self.peer.propose_membership(&changes)),
-            Step::LeaveJoint => drop(self.peer.propose_membership(&[])),
-            Step::HandOver => self.hand_over(),
-            Step::Forget(id) => self.forget(now, id),
+            MembershipStep::Change(changes) => drop(self.peer.propose_membership(&changes)),
+            MembershipStep::LeaveJoint => drop(self.peer.propose_membership(&[])),
+            MembershipStep::HandOver => self.hand_over(),
+            MembershipStep::Forget(id) => self.forget(now, id),
         }
     }
 

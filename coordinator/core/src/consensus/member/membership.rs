@@ -26,7 +26,7 @@ pub(super) struct View<'a> {
 
 /// What is to be done next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum MembershipStep {
     /// The group is as it should be.
     Nothing,
     /// It is not, and somebody has to do something first.
@@ -68,37 +68,37 @@ impl View<'_> {
 }
 
 /// The next step towards the group that the records name.
-pub(super) fn next(view: &View<'_>) -> Step {
+pub(super) fn next(view: &View<'_>) -> MembershipStep {
     let group = view.membership;
     // A group without records is one that is about to be told who it is.
     if view.records.is_empty() {
-        return Step::Nothing;
+        return MembershipStep::Nothing;
     }
     // A leader that a change has left out, which another one began, cannot write any more once the change is through.
     if !group.voters.contains(&view.me) {
-        return Step::HandOver;
+        return MembershipStep::HandOver;
     }
     if !group.voters_before.is_empty() {
-        return Step::LeaveJoint;
+        return MembershipStep::LeaveJoint;
     }
     let wanted = view.records.values().map(|record| &record.value);
     let mut wanted = wanted.filter(|record| record.standing == Standing::Voter);
     let outside = wanted.clone().filter(|record| !group.holds(record.id));
     if let Some(joined) = outside.clone().find(|r| !r.directory_id.is_empty()) {
-        return Step::Change(vec![MemberChange::AddLearner(joined.id)]);
+        return MembershipStep::Change(vec![MemberChange::AddLearner(joined.id)]);
     }
     let unwanted: Vec<u64> = {
         let learners = group.learners.iter().filter(|id| !view.is_to_vote(**id));
         learners.copied().collect()
     };
     if let Some(id) = unwanted.first() {
-        return Step::Change(vec![MemberChange::Remove(*id)]);
+        return MembershipStep::Change(vec![MemberChange::Remove(*id)]);
     }
     if let Some(waiting) = wanted.find(|record| !group.voters.contains(&record.id))
         && !group.learners.iter().any(|id| view.has_caught_up(*id))
     {
         let (id, address) = (waiting.id, &waiting.address);
-        return Step::Wait(match group.learners.contains(&id) {
+        return MembershipStep::Wait(match group.learners.contains(&id) {
             true => format!("coordinator {id} at {address} is catching up"),
             false => format!(
                 "coordinator {id} at {address} has not joined: start vt-coordinator there with an empty data directory"
@@ -108,7 +108,7 @@ pub(super) fn next(view: &View<'_>) -> Step {
     change_voters(view)
 }
 
-fn change_voters(view: &View<'_>) -> Step {
+fn change_voters(view: &View<'_>) -> MembershipStep {
     let group = view.membership;
     let learners = group.learners.iter().copied();
     let ready: Vec<u64> = learners.filter(|id| view.has_caught_up(*id)).collect();
@@ -118,19 +118,19 @@ fn change_voters(view: &View<'_>) -> Step {
     let after: Vec<u64> = staying.chain(&ready).copied().collect();
     if ready.is_empty() && leaving.is_empty() {
         return match view.records.keys().find(|id| !group.holds(**id)) {
-            Some(id) => Step::Forget(*id),
-            None => Step::Nothing,
+            Some(id) => MembershipStep::Forget(*id),
+            None => MembershipStep::Nothing,
         };
     }
     if after.is_empty() {
-        return Step::Wait(
+        return MembershipStep::Wait(
             "the change would remove every coordinator: add another one first".to_owned(),
         );
     }
     if !view.majority_is_active(&after) {
         let silent = after.iter().filter(|id| !view.is_active(**id));
         let silent: Vec<String> = silent.map(u64::to_string).collect();
-        return Step::Wait(format!(
+        return MembershipStep::Wait(format!(
             "the new group would have no majority: start coordinators {} first",
             silent.join(", ")
         ));
@@ -139,13 +139,13 @@ fn change_voters(view: &View<'_>) -> Step {
         // Newcomers first, so that there is somebody to hand over to.
         let additions: Vec<_> = ready.into_iter().map(MemberChange::AddVoter).collect();
         return match additions.is_empty() {
-            true => Step::HandOver,
-            false => Step::Change(additions),
+            true => MembershipStep::HandOver,
+            false => MembershipStep::Change(additions),
         };
     }
     let additions = ready.into_iter().map(MemberChange::AddVoter);
     let removals = leaving.into_iter().map(MemberChange::Remove);
-    Step::Change(additions.chain(removals).collect())
+    MembershipStep::Change(additions.chain(removals).collect())
 }
 
 #[cfg(test)]
@@ -196,10 +196,10 @@ mod tests {
     #[test]
     fn each_step_leads_towards_the_records() {
         use MemberChange::{AddLearner, AddVoter, Remove};
-        let change = |changes: &[MemberChange]| Step::Change(changes.to_vec());
+        let change = |changes: &[MemberChange]| MembershipStep::Change(changes.to_vec());
         // records, voters, learners, voters before, progress, step (member 1 leads)
         let cases = [
-            ("1 2 3", "1 2 3", "", "", "1 2 3", Step::Nothing),
+            ("1 2 3", "1 2 3", "", "", "1 2 3", MembershipStep::Nothing),
             (
                 "1 2 3 4",
                 "1 2 3",
@@ -218,7 +218,7 @@ mod tests {
             ),
             ("1 2 3-", "1 2 3", "", "", "1 2 3", change(&[Remove(3)])),
             ("1 2 3-", "1 2 3", "", "", "1 2 3x", change(&[Remove(3)])),
-            ("1 2 3-", "1 2", "", "", "1 2", Step::Forget(3)),
+            ("1 2 3-", "1 2", "", "", "1 2", MembershipStep::Forget(3)),
             // A replacement is one joint change, however long the newcomer takes.
             ("1 2 3- 4", "1 2 3", "", "", "1 2", change(&[AddLearner(4)])),
             (
@@ -229,12 +229,26 @@ mod tests {
                 "1 2 3x 4",
                 change(&[AddVoter(4), Remove(3)]),
             ),
-            ("1 2 3-", "1 2", "", "1 2 3", "1 2", Step::LeaveJoint),
+            (
+                "1 2 3-",
+                "1 2",
+                "",
+                "1 2 3",
+                "1 2",
+                MembershipStep::LeaveJoint,
+            ),
             // Another leader began to remove this one.
-            ("1- 2 3", "2 3", "", "1 2 3", "1 2 3", Step::HandOver),
-            ("1- 2 3", "2 3", "", "", "1 2 3", Step::HandOver),
+            (
+                "1- 2 3",
+                "2 3",
+                "",
+                "1 2 3",
+                "1 2 3",
+                MembershipStep::HandOver,
+            ),
+            ("1- 2 3", "2 3", "", "", "1 2 3", MembershipStep::HandOver),
             // The leader goes last.
-            ("1- 2 3", "1 2 3", "", "", "1 2 3", Step::HandOver),
+            ("1- 2 3", "1 2 3", "", "", "1 2 3", MembershipStep::HandOver),
             (
                 "1- 2 3 4",
                 "1 2 3",
@@ -252,7 +266,7 @@ mod tests {
                 "1 2 3 4<",
                 change(&[Remove(4)]),
             ),
-            ("", "1 2 3", "", "", "1 2 3", Step::Nothing),
+            ("", "1 2 3", "", "", "1 2 3", MembershipStep::Nothing),
         ];
         for (all, voters, learners, before, heard, expected) in cases {
             let (records, progress) = (records(all), progress(heard));
@@ -309,7 +323,7 @@ mod tests {
                 progress: &progress,
                 commit: 10_000,
             };
-            let Step::Wait(why) = next(&view) else {
+            let MembershipStep::Wait(why) = next(&view) else {
                 panic!("{all}: {:?}", next(&view));
             };
             assert!(why.contains(expected), "{why}");

@@ -20,7 +20,7 @@ pub(super) const PROBE_TICKS: u32 = 20;
 
 /// How the disk answers.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
+pub(super) struct DiskLatency {
     /// Since it had something to do and finished nothing.
     waits_ticks: u32,
     /// Since it had nothing to do.
@@ -39,7 +39,7 @@ pub(super) enum Move {
     StepDown,
 }
 
-impl Patience {
+impl DiskLatency {
     /// One tick passed; `waits`: for something that the disk was given.
     pub(super) fn tick(&mut self, waits: bool) {
         let (waits_ticks, idle_ticks) = match waits {
@@ -127,8 +127,8 @@ impl Member {
 mod tests {
     use super::*;
 
-    fn after(ticks: u32, waits: bool) -> Patience {
-        let mut patience = Patience::default();
+    fn after(ticks: u32, waits: bool) -> DiskLatency {
+        let mut patience = DiskLatency::default();
         (0..ticks).for_each(|_| patience.tick(waits));
         patience
     }

@@ -91,7 +91,7 @@ impl Writes {
 }
 
 #[derive(Clone, Copy)]
-struct Reader {
+struct WaitingRead {
     token: Token,
     of_leader: bool,
     since_ms: u64,
@@ -100,14 +100,14 @@ struct Reader {
 struct Round {
     context: Vec<u8>,
     asked_ms: u64,
-    readers: Vec<Reader>,
+    readers: Vec<WaitingRead>,
 }
 
 /// Readers, by how far the confirmation is. One question serves all that wait when it is asked.
 pub(super) struct Reads {
-    waiting: Vec<Reader>,
+    waiting: Vec<WaitingRead>,
     rounds: VecDeque<Round>,
-    confirmed: Vec<(u64, Vec<Reader>)>,
+    confirmed: Vec<(u64, Vec<WaitingRead>)>,
     /// Makes contexts different from those of other members and of earlier lives.
     life: Vec<u8>,
     last_context: u64,
@@ -142,7 +142,7 @@ impl Reads {
             return;
         }
         self.count += 1;
-        self.waiting.push(Reader {
+        self.waiting.push(WaitingRead {
             token,
             of_leader,
             since_ms: now_ms,
@@ -220,9 +220,9 @@ impl Reads {
         &mut self,
         error: &ReadError,
         outputs: &mut Vec<Output>,
-        which: impl Fn(&Reader) -> bool,
+        which: impl Fn(&WaitingRead) -> bool,
     ) {
-        let mut sieve = |readers: &mut Vec<Reader>| {
+        let mut sieve = |readers: &mut Vec<WaitingRead>| {
             readers.retain(|reader| {
                 let fails = which(reader);
                 if fails {

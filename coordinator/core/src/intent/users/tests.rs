@@ -36,7 +36,7 @@ fn name() -> UserName {
     "app".parse().unwrap()
 }
 
-fn grants(pairs: &[(&str, &str)]) -> Vec<(Place, Rights)> {
+fn grants(pairs: &[(&str, &str)]) -> Vec<(GrantScope, Rights)> {
     user(pairs).grants.into_iter().collect()
 }
 

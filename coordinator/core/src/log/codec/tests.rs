@@ -11,7 +11,7 @@ use vt_proto::{
         Leaving, Phase, Raising, ReplicaSet, SchemaChange, SchemaChangeStatus, Shard, Standing,
         Tablet, TabletKind, VschemaTable,
     },
-    user::{PasswordHashes, Place, Rights, User},
+    user::{GrantScope, PasswordHashes, Rights, User},
 };
 
 use super::*;
@@ -188,10 +188,10 @@ fn value() -> impl Strategy<Value = RecordValue> {
 
 fn user() -> impl Strategy<Value = User> {
     let place = prop_oneof![
-        Just(Place::Everywhere),
-        keyspace_name().prop_map(Place::Keyspace),
+        Just(GrantScope::Everywhere),
+        keyspace_name().prop_map(GrantScope::Keyspace),
         (keyspace_name(), "[a-z.]{1,8}")
-            .prop_map(|(keyspace, table)| Place::Table(keyspace, table))
+            .prop_map(|(keyspace, table)| GrantScope::Table(keyspace, table))
     ];
     let rights = any::<[bool; 3]>().prop_map(|[write, ddl, admin]| Rights {
         read: true,

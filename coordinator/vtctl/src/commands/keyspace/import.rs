@@ -92,7 +92,7 @@ pub struct Loading {
 }
 
 #[derive(Serialize)]
-struct Outcome {
+struct ImportReport {
     keyspace: String,
     imported: bool,
     rows: u64,
@@ -113,7 +113,7 @@ pub async fn run(arguments: Arguments, client: &mut Client, global: &Global) -> 
         loading: arguments.loading,
     };
     let outcome = load(&job, client, global).await?;
-    output::print(global.output, &outcome, Outcome::text)?;
+    output::print(global.output, &outcome, ImportReport::text)?;
     outcome.verdict(arguments.skip_unsupported)
 }
 
@@ -152,7 +152,7 @@ pub async fn database(
     }
 }
 
-async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result<Outcome> {
+async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result<ImportReport> {
     let (name, loading) = (job.name.as_str(), &job.loading);
     let login = login::login(&loading.login, loading.router.as_deref(), global)?;
     let patience = global.timeout_or(PATIENCE);
@@ -202,7 +202,7 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
         };
         import.run().await.map_err(interrupted)?;
     }
-    Ok(Outcome::of(name, imports, &survey))
+    Ok(ImportReport::of(name, imports, &survey))
 }
 
 fn interrupted(error: anyhow::Error) -> Failure {
@@ -252,7 +252,7 @@ fn read(job: &Job) -> anyhow::Result<(Dump, Survey)> {
     Ok((dump, survey))
 }
 
-impl Outcome {
+impl ImportReport {
     fn of(keyspace: &str, imported: bool, survey: &Survey) -> Self {
         let mut definitions = BTreeMap::new();
         for definition in &survey.definitions {

@@ -18,7 +18,7 @@ use super::old_server::OldServer;
 use crate::{
     client::{Client, request_id},
     commands::{Written, keyspace::import},
-    dump::{Made, Survey},
+    dump::{DumpPosition, Survey},
     failure::{Failure, Kind},
     fetch::{fetch_set, fetch_sets},
     global::Global,
@@ -119,7 +119,7 @@ pub async fn create(
 async fn checked(arguments: &Arguments, set: Option<&ReplicaSet>) -> anyhow::Result<Follow> {
     let usage = |error: anyhow::Error| Failure::new(Kind::Usage, format!("{error:#}"));
     let (host, port) = login::host_and_port(&arguments.follow)?;
-    let made = (!arguments.dump.is_empty()).then(|| Made::of(&arguments.dump));
+    let made = (!arguments.dump.is_empty()).then(|| DumpPosition::of(&arguments.dump));
     let made = made.transpose().map_err(usage)?;
     let source = password::Source::of(arguments.source_password_file.clone());
     let login = Login {

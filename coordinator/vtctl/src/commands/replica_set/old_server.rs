@@ -6,7 +6,7 @@ use mysql_async::{Conn, DriverError, OptsBuilder, SslOpts, prelude::Queryable as
 use vt_proto::{follow::Position, gtid::GtidSet};
 
 use crate::{
-    dump::Made,
+    dump::DumpPosition,
     failure::{Failure, Kind},
     local::login::Login,
 };
@@ -93,7 +93,7 @@ impl OldServer {
     }
 
     /// Where following begins behind this dump.
-    pub fn position<'a>(&self, made: &'a Made) -> Option<&'a Position> {
+    pub fn position<'a>(&self, made: &'a DumpPosition) -> Option<&'a Position> {
         match self.variable("gtid_mode") {
             "ON" => made.gtids.as_ref(),
             _ => made.file.as_ref(),
@@ -104,7 +104,7 @@ impl OldServer {
     pub fn obstacles(
         &self,
         databases: &[String],
-        dump: Option<&Made>,
+        dump: Option<&DumpPosition>,
         versions: &[String],
     ) -> Vec<String> {
         let (version, mode) = (self.variable("version"), self.variable("gtid_mode"));
@@ -165,7 +165,7 @@ impl OldServer {
         all
     }
 
-    fn against_dump(&self, made: &Made) -> Option<String> {
+    fn against_dump(&self, made: &DumpPosition) -> Option<String> {
         let executed = self.variable("gtid_executed").parse::<GtidSet>().ok();
         match (self.position(made), executed) {
             (None, _) => Some(
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn what_is_in_the_way_is_told_before_anything_changes() {
-        let dump = |last: u32| Made {
+        let dump = |last: u32| DumpPosition {
             file: None,
             gtids: Some(Position::Gtids(format!("{UUID}:1-{last}").parse().unwrap())),
         };
@@ -226,7 +226,7 @@ mod tests {
             ("", None, ""),
             ("", Some(dump(9)), ""),
             ("", Some(dump(11)), "this server lacks"),
-            ("", Some(Made::default()), "--source-data=2"),
+            ("", Some(DumpPosition::default()), "--source-data=2"),
             ("gtid_mode=OFF", Some(dump(9)), "--source-data=2"),
             ("gtid_mode=OFF", None, "does not use GTIDs"),
             ("gtid_mode=ON_PERMISSIVE", None, "finish the change"),

@@ -95,7 +95,7 @@ impl State<'_> {
 
 /// An operation as the search places it.
 #[derive(Clone, Debug)]
-pub(super) struct Step<'a> {
+pub(super) struct PlacedOperation<'a> {
     pub(super) operation: &'a Operation,
     /// The places of the records that it touches, in the order of its call.
     places: Vec<usize>,
@@ -110,7 +110,7 @@ pub(super) struct Step<'a> {
     stand_in: Option<usize>,
 }
 
-impl<'a> Step<'a> {
+impl<'a> PlacedOperation<'a> {
     /// The operation with its answer, if it has one; `names` are the records of the partition, in order.
     pub(super) fn of(operation: &'a Operation, names: &[&str]) -> Self {
         let records = operation.call.records().into_iter();
@@ -232,10 +232,11 @@ impl<'a> Step<'a> {
 
 /// What all operations together tell of the writes without answers, in order of their calls: where they took effect, if they
 /// did, and which of them are alike. Without it the search would try every set of them.
-pub(super) fn put_together(mut steps: Vec<Step<'_>>) -> Vec<Step<'_>> {
-    let found: BTreeMap<(usize, &str), u64> = steps.iter().flat_map(Step::found).collect();
+pub(super) fn put_together(mut steps: Vec<PlacedOperation<'_>>) -> Vec<PlacedOperation<'_>> {
+    let found: BTreeMap<(usize, &str), u64> =
+        steps.iter().flat_map(PlacedOperation::found).collect();
     let mut writers: BTreeMap<(usize, &str), u32> = BTreeMap::new();
-    for value in steps.iter().flat_map(Step::values) {
+    for value in steps.iter().flat_map(PlacedOperation::values) {
         *writers.entry(value).or_default() += 1;
     }
     let mut last_alike: BTreeMap<Vec<(usize, u64, bool)>, usize> = BTreeMap::new();

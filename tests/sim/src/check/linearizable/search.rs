@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use super::model::{State, Step};
+use super::model::{PlacedOperation, State};
 
 /// How the search ended.
 pub(super) enum Searched<'a> {
@@ -31,7 +31,7 @@ struct Events {
 }
 
 impl Events {
-    fn new(steps: &[Step<'_>]) -> Self {
+    fn new(steps: &[PlacedOperation<'_>]) -> Self {
         let calls = steps.iter().enumerate();
         let mut timed: Vec<(u64, bool, usize)> = calls
             .map(|(at, s)| (s.operation.called, false, at))
@@ -104,7 +104,11 @@ fn mark(step: usize) -> u128 {
 }
 
 /// Looks for an order of the steps that begins without any of so many records.
-pub(super) fn search<'a>(steps: &[Step<'a>], records: usize, states_max: usize) -> Searched<'a> {
+pub(super) fn search<'a>(
+    steps: &[PlacedOperation<'a>],
+    records: usize,
+    states_max: usize,
+) -> Searched<'a> {
     let mut events = Events::new(steps);
     let mut tried = HashSet::new();
     let mut state = State::without(records);

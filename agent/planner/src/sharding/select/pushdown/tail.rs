@@ -5,7 +5,7 @@ use vt_sql::{
     splice::Splices,
     syntax::{
         Literal, NodeId, NodeKind,
-        names::{Condition, Owner, Place, is_repeatable_with_subqueries},
+        names::{Condition, ConditionPlace, Owner, is_repeatable_with_subqueries},
     },
 };
 
@@ -30,7 +30,8 @@ impl Pushdown<'_, '_> {
     pub fn order_hint(&self) -> Option<Vec<u8>> {
         let Statement { tree, names, .. } = self.statement;
         let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
-        let is_filter = |it: &Condition| it.place == Place::Where && !self.is_constant(it.node);
+        let is_filter =
+            |it: &Condition| it.place == ConditionPlace::Where && !self.is_constant(it.node);
         if self.shape.form != Form::Rows
             || self.shape.has_windows
             || self.shape.has_having

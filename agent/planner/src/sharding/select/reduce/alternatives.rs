@@ -3,7 +3,7 @@
 
 use vt_sql::syntax::{
     NodeId, NodeKind, Operator, Tree,
-    names::{Block, ColumnName, Owner, Place, TableId, is_repeatable},
+    names::{Block, ColumnName, ConditionPlace, Owner, TableId, is_repeatable},
 };
 
 use crate::sharding::context::Statement;
@@ -68,7 +68,10 @@ pub fn add_implied(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
         .filter(|it| !names.table(it.id).null_supplied)
     {
         let conditions = &names.block(names.table(table.id).block).conditions;
-        for condition in conditions.iter().filter(|it| it.place == Place::Where) {
+        for condition in conditions
+            .iter()
+            .filter(|it| it.place == ConditionPlace::Where)
+        {
             let is_filter = names
                 .filters
                 .iter()

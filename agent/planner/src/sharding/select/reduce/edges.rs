@@ -4,7 +4,7 @@
 use vt_sql::{
     syntax::{
         NodeId, NodeKind, Operator,
-        names::{Block, ColumnName, Place, Source, Value},
+        names::{Block, ColumnName, ConditionPlace, Source, Value},
     },
     value::Form,
 };
@@ -52,7 +52,7 @@ pub fn find<'a>(
         for condition in block
             .conditions
             .iter()
-            .filter(|it| it.place == Place::Where)
+            .filter(|it| it.place == ConditionPlace::Where)
         {
             pairs.extend(of_subquery(statement, block, condition.node));
             pairs.extend(common_equalities(statement, block, condition.node));
@@ -175,7 +175,7 @@ fn correlations(
     let facts = names
         .facts
         .iter()
-        .filter(|it| it.condition.place == Place::Where);
+        .filter(|it| it.condition.place == ConditionPlace::Where);
     let pairs = facts.filter_map(|fact| match fact.value {
         Value::Column(other) if outer.tables.contains(&other.table) => Some((other, fact.column)),
         _ => None,

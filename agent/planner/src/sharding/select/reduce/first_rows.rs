@@ -6,7 +6,7 @@ use vt_sql::{
     splice::{Splices, quoted_name},
     syntax::{
         NodeId, NodeKind,
-        names::{Block, Place, has_volatile},
+        names::{Block, ConditionPlace, has_volatile},
     },
 };
 
@@ -270,7 +270,7 @@ fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Bl
         && block
             .conditions
             .iter()
-            .all(|it| it.place != Place::Where || is_own(it.node))
+            .all(|it| it.place != ConditionPlace::Where || is_own(it.node))
 }
 
 /// Whether each row of the block is made of one row of the table, whatever its other rows are.

@@ -5,7 +5,7 @@ use vt_sql::{
     splice::{Splices, qualified},
     syntax::{
         NodeId, NodeKind,
-        names::{Owner, Place, TableId, is_repeatable_with_subqueries},
+        names::{ConditionPlace, Owner, TableId, is_repeatable_with_subqueries},
     },
 };
 
@@ -30,7 +30,7 @@ pub fn absorb(
         for condition in block
             .conditions
             .iter()
-            .filter(|it| it.place == Place::Where)
+            .filter(|it| it.place == ConditionPlace::Where)
         {
             let Some((outer, inner)) = tables_of(statement, all, condition.node) else {
                 continue;
