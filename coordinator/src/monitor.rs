@@ -98,10 +98,6 @@ impl Monitor {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Arc<CurrentFindings>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn hosts(&self) -> MutexGuard<'_, Hosts> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -127,20 +123,18 @@ impl Monitor {
                 .unwrap_or(0)
                 .saturating_mul(1_000)
         };
-        let mut all = match sight.status.is_leader {
-            true => findings(
+        let mut all = Vec::new();
+        if sight.status.is_leader {
+            all = findings(
                 sight,
                 &|set| self.stores.stock(set),
                 self.tls.as_ref().map(remaining_ms),
                 &self.hosts(),
-            ),
-            false => Vec::new(),
-        };
-        if sight.status.is_leader {
+            );
             all.extend(table_findings(sight.core.state(), &self.table_problems()));
             all.sort();
         }
-        let mut kept = self.kept();
+        let mut kept = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         *kept = Arc::new(kept.followed_by(all, sight.status));
         kept.clone()
     }
