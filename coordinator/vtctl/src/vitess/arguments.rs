@@ -161,7 +161,6 @@ pub enum Reshard {
 }
 
 #[derive(Debug, Subcommand)]
-#[deprecated(note = "RENAME Step WorkflowCommand")]
 pub enum WorkflowCommand {
     /// Switch reads and writes together, if the tablet types include the primary
     #[command(name = "switchtraffic", alias = "SwitchTraffic")]
