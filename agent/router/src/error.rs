@@ -412,6 +412,8 @@ pub enum CommitError {
         "vitrail: the XA format id 5657682 is reserved for Vitrail's atomic commits; use another"
     )]
     ReservedFormat,
+    #[error("vitrail: cannot read this XID; write it as 'gtrid', 'bqual' and an integer format id")]
+    UnreadableXid,
     /// The same as for an XID that nobody uses.
     #[error("XAER_NOTA: Unknown XID")]
     UnknownXid,
@@ -432,7 +434,7 @@ impl CommitError {
                 error_code::NOT_SUPPORTED_YET
             }
             Self::SnapshotBlocked(_) => LOCK_WAIT_TIMEOUT,
-            Self::ReservedFormat => INVALID_XID,
+            Self::ReservedFormat | Self::UnreadableXid => INVALID_XID,
             Self::UnknownXid => UNKNOWN_XID,
             Self::InternalSchema => error_code::TABLE_ACCESS_DENIED,
         }

@@ -61,6 +61,12 @@ impl XaStatement {
             Some(key) if self.traits.contains(Traits::XA) => {
                 return start(executor, &key, request, kind).await.map(Some);
             }
+            // It would have no owner, so every writer could end it.
+            None if self.traits.contains(Traits::XA) && !state.is_administrator() => {
+                let sql = request.sql(state.common.capabilities).unwrap_or_default();
+                executor.check_syntax(sql).await?;
+                return Err(RouterError::from(CommitError::UnreadableXid).into());
+            }
             _ if !ends => true,
             Some(key) => prepared.of_others(vec![key]).await?.is_empty(),
             // A server only parses the statement, for its syntax error. It might read an XID that the router cannot.

@@ -69,6 +69,8 @@ async fn an_xid_that_the_router_cannot_read_ends_no_transaction() {
         .await
         .unwrap();
     for (sql, expected) in [
+        ("XA START a", 1064),
+        ("XA START 'c','d',.5", 1398),
         ("XA COMMIT a", 1064),
         ("XA ROLLBACK 'a',", 1064),
         ("XA COMMIT 'a','b',.5", 1397),
