@@ -101,7 +101,7 @@ impl Changes {
             tables: Vec::from_iter(statement.targets().iter().map(|it| it.name.bytes.clone())),
             next_id: ids.find_map(|it| it.value.text().parse().ok()),
             drops: (statement.operation, statement.object) == (Drop, Table),
-            has_query: statement.query.iter().any(|it| it.may_read_tables),
+            has_query: statement.query.is_some(),
             actions: statement.actions().cloned().collect(),
             ..Changes::default()
         };
@@ -179,7 +179,10 @@ impl Changes {
             }
             Action::Convert(encoding) => self.converts_to = collation(encoding),
             Action::SetDefaults(encoding) if self.verb == Verb::AlterTable => {
-                self.collation = collation(encoding);
+                // In `COLLATE = x, CHARSET = y` the collation is x.
+                if encoding.collation.is_some() || self.collation.is_none() {
+                    self.collation = collation(encoding);
+                }
             }
             _ => {}
         }
@@ -216,6 +219,9 @@ impl Changes {
                 prefix: None,
             }]);
         }
+        // MySQL 9 enforces a foreign key that is declared on its column.
+        self.cascades
+            .extend(column.references.as_ref().and_then(cascade));
         self.columns.push(column.clone());
     }
 }
@@ -309,6 +315,29 @@ mod tests {
             !read("ALTER TABLE t ADD UNIQUE one (a), ADD CONSTRAINT c CHECK (a > 0)")
                 .has_unnamed_keys()
         );
+    }
+
+    #[test]
+    fn a_cascade_that_is_declared_on_a_column_is_found() {
+        let inline = read("CREATE TABLE t (a INT REFERENCES p (id) ON DELETE CASCADE)");
+        let separate =
+            read("CREATE TABLE t (a INT, FOREIGN KEY (a) REFERENCES p (id) ON DELETE CASCADE)");
+        assert!(inline.cascades[0].deletes_rows);
+        assert_eq!(inline.cascades, separate.cascades);
+    }
+
+    #[test]
+    fn a_table_that_is_created_from_values_has_a_query() {
+        assert!(read("CREATE TABLE t (id INT) VALUES ROW(1)").has_query);
+        let partitioned =
+            "CREATE TABLE t (id INT) PARTITION BY LIST (id) (PARTITION p VALUES IN (1))";
+        assert!(!read(partitioned).has_query);
+    }
+
+    #[test]
+    fn a_later_character_set_does_not_replace_a_named_collation() {
+        let changes = read("ALTER TABLE t COLLATE = utf8mb4_bin, CHARSET = utf8mb4");
+        assert_eq!(changes.collation.as_deref(), Some("utf8mb4_bin"));
     }
 
     #[test]

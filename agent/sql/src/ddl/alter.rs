@@ -33,17 +33,20 @@ impl TableChange {
             return None;
         }
         let statement = DdlStatement::of_tokens(sql.as_bytes(), items);
-        if statement.operation != Operation::Alter || !statement.words().is(1, "TABLE") {
-            return Self::parse(&index_as_alter(&statement)?, options);
-        }
-        let (schema, table) = statement.names.first()?.texts();
-        let mut change = Self {
-            schema,
-            table,
-            clauses: text(&statement, statement.body().span()),
-            ..Self::default()
-        };
-        statement.actions().for_each(|it| change.follow(it));
+        let mut change =
+            if statement.operation == Operation::Alter && statement.words().is(1, "TABLE") {
+                let (schema, table) = statement.names.first()?.texts();
+                let mut change = Self {
+                    schema,
+                    table,
+                    clauses: text(&statement, statement.body().span()),
+                    ..Self::default()
+                };
+                statement.actions().for_each(|it| change.follow(it));
+                change
+            } else {
+                Self::parse(&index_as_alter(&statement)?, options)?
+            };
         if sql.contains("/*!") || cursor.passed.intersects(Traits::UNCLEAR) {
             change.obstacle = Some("it contains a version comment");
         }
@@ -168,6 +171,7 @@ mod tests {
             "CREATE INDEX i ON t (a) LOCK=NONE",
             "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (a) REFERENCES u (a)",
             "ALTER TABLE t /*!80000 DROP a */",
+            "CREATE INDEX i ON t (a) /*!90000 INVISIBLE */",
         ] {
             assert!(parse(sql).unwrap().obstacle.is_some(), "{sql}");
         }

@@ -197,7 +197,8 @@ impl<'a> Rewrite<'a> {
 
     fn option(&mut self, option: &TableOption) {
         let (table, value) = (&self.made.name, option.value.text());
-        let is = |values: &str| self.ddl.words().within(option.value.span).is_any(0, values);
+        let bare = value.trim_matches(['\'', '"']);
+        let is = |values: &str| values.split(' ').any(|it| bare.eq_ignore_ascii_case(it));
         match option.name {
             "ENGINE" if is("myisam aria memory heap csv archive rocksdb tokudb") => {
                 self.edits.replace(option.value.span, "InnoDB");

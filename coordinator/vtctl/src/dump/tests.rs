@@ -77,6 +77,13 @@ fn statements_are_rewritten_or_dropped() {
             &["CREATE TABLE t (engine INT) ENGINE=InnoDB"],
         ),
         (
+            "CREATE TABLE t (a INT) ENGINE='MyISAM'; CREATE TABLE u (a INT) ENGINE='InnoDB';",
+            &[
+                "CREATE TABLE t (a INT) ENGINE=InnoDB",
+                "CREATE TABLE u (a INT) ENGINE='InnoDB'",
+            ],
+        ),
+        (
             "CREATE TABLE v (a INT); CREATE VIEW v AS SELECT 1; CREATE DEFINER=`a`@`%` VIEW v AS SELECT 2;",
             &["CREATE VIEW v AS SELECT 2"],
         ),
