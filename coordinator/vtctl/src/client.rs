@@ -3,7 +3,6 @@
 
 use std::{
     error::Error as _,
-    future::Future,
     time::{Duration, Instant},
 };
 
@@ -11,7 +10,7 @@ use tonic::{
     Code, Request, Response, Status,
     transport::{Channel, Endpoint},
 };
-use vt_proto::wire::{
+pub use vt_proto::wire::{
     admin_client::AdminClient, backups_client::BackupsClient,
     certificates_client::CertificatesClient, on_call_client::OnCallClient,
     records_client::RecordsClient, workflows_client::WorkflowsClient,
@@ -36,6 +35,22 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(800);
 /// The largest answer: far above the design limit of the topology's lists, far below the memory of a host.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The generated client of one gRPC service of the admin API.
+pub trait Service {
+    fn on(channel: Channel) -> Self;
+}
+
+macro_rules! services {
+    ($($client:ident),+) => {$(
+        impl Service for $client<Channel> {
+            fn on(channel: Channel) -> Self {
+                Self::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+            }
+        }
+    )+};
+}
+services! { AdminClient, BackupsClient, CertificatesClient, OnCallClient, RecordsClient, WorkflowsClient }
 
 /// A connection to the leader, whoever it is.
 pub struct Client {
@@ -77,92 +92,6 @@ impl Client {
         }
     }
 
-    /// Sends a request to the leader; `send` is the call of the admin API.
-    pub async fn call<Q, A, F, R>(&mut self, request: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(AdminClient<Channel>, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let send = |channel, request| {
-            let admin = AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-            send(admin, request)
-        };
-        self.send(request, send).await
-    }
-
-    /// The same for the API of records, which every member serves.
-    pub async fn call_records<Q, A, F, R>(&mut self, request: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(RecordsClient<Channel>, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let send = |channel, request| {
-            let records = RecordsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-            send(records, request)
-        };
-        self.send(request, send).await
-    }
-
-    /// The same for the API of backups.
-    pub async fn call_backups<Q: Clone, A, R>(
-        &mut self,
-        request: Q,
-        send: impl Fn(BackupsClient<Channel>, Request<Q>) -> R,
-    ) -> Result<A, Failure>
-    where
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let api = |channel| BackupsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        self.send(request, |channel, request| send(api(channel), request))
-            .await
-    }
-
-    /// The same for what whoever is on call asks.
-    pub async fn call_on_call<Q: Clone, A, R>(
-        &mut self,
-        request: Q,
-        send: impl Fn(OnCallClient<Channel>, Request<Q>) -> R,
-    ) -> Result<A, Failure>
-    where
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let api = |channel| OnCallClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        self.send(request, |channel, request| send(api(channel), request))
-            .await
-    }
-
-    /// The same for the API of workflows.
-    pub async fn call_workflows<Q: Clone, A, R>(
-        &mut self,
-        request: Q,
-        send: impl Fn(WorkflowsClient<Channel>, Request<Q>) -> R,
-    ) -> Result<A, Failure>
-    where
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let api =
-            |channel| WorkflowsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        self.send(request, |channel, request| send(api(channel), request))
-            .await
-    }
-
-    /// The same for the API of certificates.
-    pub async fn call_certificates<Q: Clone, A, R>(
-        &mut self,
-        request: Q,
-        send: impl Fn(CertificatesClient<Channel>, Request<Q>) -> R,
-    ) -> Result<A, Failure>
-    where
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
-        let api =
-            |channel| CertificatesClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        self.send(request, |channel, request| send(api(channel), request))
-            .await
-    }
-
     /// For calls that take long: the leader is still sought within the usual limit.
     #[must_use]
     pub fn patient(mut self, patience: Duration) -> Self {
@@ -170,12 +99,12 @@ impl Client {
         self
     }
 
-    async fn send<Q, A, F, R>(&mut self, request: Q, send: F) -> Result<A, Failure>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
+    /// Sends a request to the leader. `send` is the method of the RPC, such as `AdminClient::get_cluster`.
+    pub async fn call<S: Service, Q: Clone, A>(
+        &mut self,
+        request: Q,
+        send: impl AsyncFn(&mut S, Request<Q>) -> Result<Response<A>, Status>,
+    ) -> Result<A, Failure> {
         let deadline = Instant::now() + self.timeout;
         let mut backoff = BACKOFF_MIN;
         let mut follow = None;
@@ -199,17 +128,13 @@ impl Client {
         }
     }
 
-    async fn attempt<Q, A, F, R>(
+    async fn attempt<S: Service, Q, A>(
         &mut self,
         request: Q,
-        send: &F,
+        send: &impl AsyncFn(&mut S, Request<Q>) -> Result<Response<A>, Status>,
         leader: Option<String>,
         deadline: Instant,
-    ) -> Result<A, Verdict>
-    where
-        F: Fn(Channel, Request<Q>) -> R,
-        R: Future<Output = Result<Response<A>, Status>>,
-    {
+    ) -> Result<A, Verdict> {
         let (address, channel) = self.connection(leader).await?;
         let limit = deadline
             .saturating_duration_since(Instant::now())
@@ -217,9 +142,9 @@ impl Client {
         let limit = self.patience.unwrap_or(limit);
         let mut request = Request::new(request);
         request.set_timeout(limit);
+        let mut service = S::on(channel.clone());
         // The small extra lets the member's own answer to an expired deadline arrive.
-        let answer =
-            tokio::time::timeout(limit + BACKOFF_MIN, send(channel.clone(), request)).await;
+        let answer = tokio::time::timeout(limit + BACKOFF_MIN, send(&mut service, request)).await;
         match answer {
             Ok(Ok(answer)) => {
                 self.connected = Some((address, channel));
@@ -408,10 +333,10 @@ mod tests {
         let address = vt_kit::ports::address().to_string();
         let mut client = Client::new(vec![address.clone()], None, Duration::from_millis(200));
         let request = vt_proto::wire::GetClusterRequest { stale: false };
-        let send = |mut admin: AdminClient<Channel>, request| async move {
-            admin.get_cluster(request).await
-        };
-        let failure = client.call(request, send).await.unwrap_err();
+        let failure = client
+            .call(request, AdminClient::get_cluster)
+            .await
+            .unwrap_err();
         assert_eq!(failure.kind, Kind::Unreachable);
         assert!(failure.message.contains(&address), "{failure}");
     }

@@ -3,7 +3,7 @@
 use vt_proto::wire::{ListReplicaSetsRequest, ListTabletsRequest};
 
 use crate::{
-    client::Client,
+    client::{AdminClient, Client},
     failure::{Failure, Kind},
     views::{replica_set::ReplicaSet, tablet::Tablet},
 };
@@ -14,11 +14,7 @@ pub async fn fetch_tablets(client: &mut Client, alias: String) -> Result<Vec<Tab
         stale: false,
         alias,
     };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_tablets(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_tablets).await?;
     Ok(answer.tablets.into_iter().map(Tablet::from).collect())
 }
 
@@ -28,11 +24,7 @@ pub async fn fetch_sets(client: &mut Client, name: &str) -> Result<Vec<ReplicaSe
         stale: false,
         name: name.to_owned(),
     };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_replica_sets(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_replica_sets).await?;
     Ok(answer
         .replica_sets
         .into_iter()

@@ -10,7 +10,7 @@ use vt_proto::wire::{
 
 use super::Written;
 use crate::{
-    client::{Client, request_id},
+    client::{BackupsClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -171,12 +171,7 @@ pub async fn fetch(
     let request = GetBackupsRequest {
         replica_set: replica_set.unwrap_or_default(),
     };
-    client
-        .call_backups(
-            request,
-            |mut api, it| async move { api.get_backups(it).await },
-        )
-        .await
+    client.call(request, BackupsClient::get_backups).await
 }
 
 /// Shows the progress of the backup or restore `id` until `is_under_way` holds for no replica set.
@@ -247,10 +242,7 @@ async fn create(create: Create, global: &Global) -> anyhow::Result<()> {
     };
     let begun = global
         .client()?
-        .call_backups(
-            request,
-            |mut api, it| async move { api.create_backup(it).await },
-        )
+        .call(request, BackupsClient::create_backup)
         .await?;
     show(&begun.id, !create.no_wait, global).await
 }
@@ -287,10 +279,7 @@ async fn change(id: &str, change: Change, force: bool, global: &Global) -> anyho
     };
     let written = global
         .client()?
-        .call_backups(
-            request,
-            |mut api, it| async move { api.change_backup(it).await },
-        )
+        .call(request, BackupsClient::change_backup)
         .await?;
     Ok(Written {
         revision: written.revision,

@@ -15,7 +15,7 @@ use vt_tls::role::Leaf;
 
 use super::Written;
 use crate::{
-    client::request_id,
+    client::{CertificatesClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output::{self, or_dash, table},
@@ -76,11 +76,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 request_id: request_id(),
             };
             let mut client = global.client()?;
-            let call =
-                client.call_certificates(
-                    request,
-                    |mut api, it| async move { api.reinstate(it).await },
-                );
+            let call = client.call(request, CertificatesClient::reinstate);
             let revision = call.await?.revision;
             output::print(global.output, &Written { revision }, |_| {
                 format!("{id} is accepted again")
@@ -124,7 +120,7 @@ pub(super) async fn revoke(request: RevokeRequest, global: &Global) -> anyhow::R
         "certificate"
     };
     let (id, mut client) = (request.id.clone(), global.client()?);
-    let call = client.call_certificates(request, |mut api, it| async move { api.revoke(it).await });
+    let call = client.call(request, CertificatesClient::revoke);
     let wire::RevokeResponse { revision, warnings } = call.await?;
     for warning in warnings {
         output::note(&format!("warning: {warning}"));
@@ -137,9 +133,7 @@ pub(super) async fn revoke(request: RevokeRequest, global: &Global) -> anyhow::R
 pub(super) async fn fetch(global: &Global) -> anyhow::Result<ListCertificatesResponse> {
     let mut client = global.client()?;
     let request = ListCertificatesRequest {};
-    let call = client.call_certificates(request, |mut api, it| async move {
-        api.list_certificates(it).await
-    });
+    let call = client.call(request, CertificatesClient::list_certificates);
     Ok(call.await?)
 }
 

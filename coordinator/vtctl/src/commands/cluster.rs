@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use vt_proto::wire::GetClusterRequest;
 
-use crate::{global::Global, output, views};
+use crate::{client::AdminClient, global::Global, output, views};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -16,9 +16,7 @@ pub async fn run(command: &Command, global: &Global) -> anyhow::Result<()> {
     let request = GetClusterRequest { stale: false };
     let view = global
         .client()?
-        .call(request, |mut admin, request| async move {
-            admin.get_cluster(request).await
-        })
+        .call(request, AdminClient::get_cluster)
         .await?;
     output::print(global.output, &view, views::cluster::text)
 }

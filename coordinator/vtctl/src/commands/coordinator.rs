@@ -6,7 +6,10 @@ use clap::Subcommand;
 use serde::Serialize;
 use vt_proto::wire::ListCoordinatorsRequest;
 
-use crate::{client::Client, failure::Failure, global::Global, output, views::coordinator::Group};
+use crate::{
+    client::AdminClient, client::Client, failure::Failure, global::Global, output,
+    views::coordinator::Group,
+};
 
 pub(super) mod backup;
 mod change;
@@ -128,7 +131,7 @@ pub async fn group(client: &mut Client, stale: bool) -> Result<Group, Failure> {
     let answer = client
         .call(
             ListCoordinatorsRequest { stale },
-            |mut admin, request| async move { admin.list_coordinators(request).await },
+            AdminClient::list_coordinators,
         )
         .await?;
     Ok(Group::from(answer))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use vt_proto::wire::ListEventsRequest;
 
 use crate::{
-    client::Client,
+    client::{AdminClient, Client},
     failure::Failure,
     global::Global,
     output::{self, Format},
@@ -66,9 +66,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
 
 async fn fetch(client: &mut Client, request: &ListEventsRequest) -> Result<Vec<Event>, Failure> {
     let answer = client
-        .call(request.clone(), |mut admin, request| async move {
-            admin.list_events(request).await
-        })
+        .call(request.clone(), AdminClient::list_events)
         .await?;
     Ok(answer.events.into_iter().map(Event::from).collect())
 }

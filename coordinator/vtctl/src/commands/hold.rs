@@ -3,7 +3,7 @@
 use vt_proto::wire::SetHoldRequest;
 
 use super::Written;
-use crate::{client::request_id, global::Global, output, when};
+use crate::{client::OnCallClient, client::request_id, global::Global, output, when};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -34,10 +34,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         request_id: request_id(),
     };
     let mut client = global.client()?;
-    let revision = client
-        .call_on_call(request, |mut api, it| async move { api.set_hold(it).await })
-        .await?
-        .revision;
+    let revision = client.call(request, OnCallClient::set_hold).await?.revision;
     output::print(
         global.output,
         &Written { revision },

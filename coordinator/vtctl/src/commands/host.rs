@@ -8,7 +8,7 @@ use vt_proto::wire::{HostPart, MayStopRequest, SetDrainedRequest};
 
 use super::coordinator::group;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, OnCallClient, request_id},
     failure::{Failure, Kind},
     fetch::{fetch_set, fetch_tablets},
     global::Global,
@@ -110,11 +110,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         exclusive,
         request_id: request_id(),
     };
-    let written = client
-        .call(request, |mut admin, request| async move {
-            admin.set_drained(request).await
-        })
-        .await?;
+    let written = client.call(request, AdminClient::set_drained).await?;
     let primaries = match wait {
         true => wait_until_moved(&mut client, global, &tablets, before).await?,
         false => primaries(&mut client, &tablets)
@@ -177,8 +173,7 @@ async fn may_stop(
                 host: host.clone(),
                 part: part.into(),
             };
-            let call =
-                client.call_on_call(request, |mut api, it| async move { api.may_stop(it).await });
+            let call = client.call(request, OnCallClient::may_stop);
             call.await?.objections
         }
         None => Vec::from_iter(objection_for_coordinator(

@@ -10,7 +10,7 @@ use vt_proto::wire::{CreateKeyspaceRequest, ListKeyspacesRequest};
 
 use super::Written;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, WorkflowsClient, request_id},
     failure::{Failure, Kind},
     fetch::fetch_set,
     global::Global,
@@ -133,9 +133,7 @@ async fn set_transaction_mode(
         transaction_mode: if mode == "default" { "" } else { mode }.to_owned(),
         request_id: request_id(),
     };
-    let call = client.call(request, |mut admin, it| async move {
-        admin.set_transaction_mode(it).await
-    });
+    let call = client.call(request, AdminClient::set_transaction_mode);
     let written = Written {
         revision: call.await?.revision,
     };
@@ -155,9 +153,7 @@ async fn set_ddl_strategy(
         online: ddl_strategy == "online",
         request_id: request_id(),
     };
-    let call = client.call_workflows(request, |mut api, it| async move {
-        api.set_online_ddl(it).await
-    });
+    let call = client.call(request, WorkflowsClient::set_online_ddl);
     let written = super::Written {
         revision: call.await?.revision,
     };
@@ -201,11 +197,7 @@ async fn create(
     no_wait: bool,
 ) -> anyhow::Result<(Written, String)> {
     let (name, shards) = (request.name.clone(), request.shards.max(1));
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.create_keyspace(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::create_keyspace).await?;
     for warning in &answer.warnings {
         output::note(&format!("warning: {warning}"));
     }
@@ -250,11 +242,7 @@ fn homes(keyspace: &Keyspace) -> Vec<String> {
 
 pub async fn fetch(client: &mut Client) -> Result<Vec<Keyspace>, Failure> {
     let request = ListKeyspacesRequest { stale: false };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_keyspaces(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_keyspaces).await?;
     Ok(answer.keyspaces.into_iter().map(Keyspace::from).collect())
 }
 

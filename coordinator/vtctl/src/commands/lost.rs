@@ -5,7 +5,7 @@ use serde::Serialize;
 use vt_proto::wire::{ForgetLostRequest, LostTransactions, ReadLostRequest};
 
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     fetch::{fetch_set, fetch_tablets},
     global::Global,
@@ -163,11 +163,7 @@ async fn read(
             directory: name(kept),
             offset,
         };
-        let piece = client
-            .call(request, |mut admin, request| async move {
-                admin.read_lost(request).await
-            })
-            .await?;
+        let piece = client.call(request, AdminClient::read_lost).await?;
         if piece.content.is_empty() {
             break;
         }
@@ -219,11 +215,7 @@ async fn forget(
         gtids: gtids.clone(),
         request_id: request_id(),
     };
-    let written = client
-        .call(request, |mut admin, request| async move {
-            admin.forget_lost(request).await
-        })
-        .await?;
+    let written = client.call(request, AdminClient::forget_lost).await?;
     Ok(Forgotten {
         revision: written.revision,
         tablet,

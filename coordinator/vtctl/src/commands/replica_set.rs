@@ -7,7 +7,7 @@ use serde::Serialize;
 use vt_proto::wire::{SetDurabilityRequest, SwitchoverRequest};
 
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     fetch::{fetch_set, fetch_sets},
     global::Global,
@@ -175,11 +175,7 @@ async fn switchover(
         request_id: request_id(),
     };
     let began = Instant::now();
-    let written = client
-        .call(request, |mut admin, request| async move {
-            admin.switchover(request).await
-        })
-        .await?;
+    let written = client.call(request, AdminClient::switchover).await?;
     if no_wait {
         let written = super::Written {
             revision: written.revision,
@@ -242,11 +238,7 @@ async fn durability(
     let name = request.replica_set.clone();
     let wanted = request.acks;
     let began = Instant::now();
-    client
-        .call(request, |mut admin, request| async move {
-            admin.set_durability(request).await
-        })
-        .await?;
+    client.call(request, AdminClient::set_durability).await?;
     let deadline = began + global.timeout_or(DURABILITY_TIMEOUT);
     let mut progress = Progress::quietly();
     let set = loop {

@@ -16,7 +16,7 @@ use super::{
     backup::{WAIT, fetch, follow},
 };
 use crate::{
-    client::request_id,
+    client::{BackupsClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::{KeyspaceArgument, with_tables},
@@ -240,9 +240,7 @@ async fn cancel(id: String, global: &Global) -> anyhow::Result<()> {
     };
     let revision = global
         .client()?
-        .call_backups(request, |mut api, it| async move {
-            api.cancel_restore(it).await
-        })
+        .call(request, BackupsClient::cancel_restore)
         .await?
         .revision;
     output::print(global.output, &Written { revision }, |_| {
@@ -264,10 +262,7 @@ async fn plan(
     };
     let mut client = global.client()?.patient(global.timeout_or(WAIT));
     Ok(client
-        .call_backups(
-            request,
-            |mut api, it| async move { api.plan_restore(it).await },
-        )
+        .call(request, BackupsClient::plan_restore)
         .await?
         .plans)
 }
@@ -283,13 +278,7 @@ async fn start(
         plans,
     };
     let mut client = global.client()?.patient(global.timeout_or(WAIT));
-    Ok(client
-        .call_backups(
-            request,
-            |mut api, it| async move { api.start_restore(it).await },
-        )
-        .await?
-        .id)
+    Ok(client.call(request, BackupsClient::start_restore).await?.id)
 }
 
 impl RestoreSummary {

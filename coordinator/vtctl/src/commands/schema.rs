@@ -19,7 +19,7 @@ use vt_sql::{LexOptions, check_change, classify, ddl::AlterSettings, with_innodb
 
 use super::workflow;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -238,9 +238,7 @@ impl Run<'_> {
             request_id: request_id(),
         };
         let mut client = self.global.client()?.patient(workflow::CHECK_PATIENCE);
-        let call = client.call(request, |mut admin, request| async move {
-            admin.apply_schema(request).await
-        });
+        let call = client.call(request, AdminClient::apply_schema);
         let wire::ApplySchemaResponse { id, warnings, .. } =
             Progress::during("checking the tables", call).await?;
         for warning in warnings {
@@ -344,11 +342,7 @@ async fn wait(client: &mut Client, id: u64, limit: Duration) -> anyhow::Result<C
 
 async fn fetch(client: &mut Client, id: u64) -> Result<Change, Failure> {
     let request = GetSchemaChangeRequest { id };
-    let view = client
-        .call(request, |mut admin, request| async move {
-            admin.get_schema_change(request).await
-        })
-        .await?;
+    let view = client.call(request, AdminClient::get_schema_change).await?;
     let change = view.change.unwrap_or_default();
     let status = match change.status() {
         wire::SchemaChangeStatus::Pending => "pending",

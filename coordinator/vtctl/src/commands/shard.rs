@@ -10,6 +10,7 @@ use vt_proto::wire::{
 
 use self::advice::{Advice, advise};
 use crate::{
+    client::WorkflowsClient,
     commands::workflow::Start,
     failure::{Failure, Kind},
     global::Global,
@@ -121,12 +122,7 @@ async fn list(keyspace: Option<String>, advises: bool, global: &Global) -> anyho
     let mut client = global.client()?;
     let mut fetch = async |keyspace| {
         let request = ListShardsRequest { keyspace };
-        client
-            .call_workflows(
-                request,
-                |mut api, it| async move { api.list_shards(it).await },
-            )
-            .await
+        client.call(request, WorkflowsClient::list_shards).await
     };
     let shards = fetch(keyspace.clone().unwrap_or_default()).await?.shards;
     let shards = Vec::from_iter(shards.into_iter().map(Shard::from));

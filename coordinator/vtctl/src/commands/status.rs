@@ -9,7 +9,7 @@ use vt_proto::{
 
 use super::backup;
 use crate::{
-    client::Client,
+    client::{Client, OnCallClient},
     failure::{Failure, Kind},
     fetch::fetch_set,
     global::Global,
@@ -94,9 +94,6 @@ pub async fn ask(
         about: about.unwrap_or_default(),
         ask_hosts,
     };
-    let answer = client.call_on_call(
-        request,
-        |mut api, it| async move { api.get_status(it).await },
-    );
+    let answer = client.call(request, OnCallClient::get_status);
     answer.await.map(Status::from)
 }

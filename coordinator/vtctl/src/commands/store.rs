@@ -14,7 +14,7 @@ use super::{
     backup::{WAIT, fetch},
 };
 use crate::{
-    client::request_id,
+    client::{BackupsClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output::{self, table},
@@ -134,10 +134,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             };
             let revision = global
                 .client()?
-                .call_backups(
-                    request,
-                    |mut api, it| async move { api.remove_store(it).await },
-                )
+                .call(request, BackupsClient::remove_store)
                 .await?
                 .revision;
             output::print(global.output, &Written { revision }, |_| {
@@ -161,10 +158,7 @@ async fn add(add: Add, global: &Global) -> anyhow::Result<()> {
         key_confirmation: add.confirm.unwrap_or_default(),
     };
     let mut client = global.client()?.patient(global.timeout_or(ADD_TIMEOUT));
-    let adding = client.call_backups(
-        request,
-        |mut api, it| async move { api.add_store(it).await },
-    );
+    let adding = client.call(request, BackupsClient::add_store);
     let revision = Progress::during("preparing the store", adding)
         .await?
         .revision;
@@ -178,9 +172,7 @@ async fn add(add: Add, global: &Global) -> anyhow::Result<()> {
 
 async fn tend(request: TendStoreRequest, global: &Global) -> anyhow::Result<()> {
     let mut client = global.client()?.patient(global.timeout_or(WAIT));
-    let tending = client.call_backups(request.clone(), |mut api, it| async move {
-        api.tend_store(it).await
-    });
+    let tending = client.call(request.clone(), BackupsClient::tend_store);
     let tended = Progress::during("scanning the store", tending).await?;
     output::print(global.output, &tended, |it| {
         let objects = format!("{} objects ({})", it.objects, BinaryBytes(it.bytes));

@@ -23,8 +23,13 @@ use vt_proto::{
 
 use super::{coordinator, status};
 use crate::{
-    client::Client, fetch::fetch_sets, global::Global, local::cluster::Cluster, output,
-    progress::Progress, views::status::worst,
+    client::{Client, OnCallClient},
+    fetch::fetch_sets,
+    global::Global,
+    local::cluster::Cluster,
+    output,
+    progress::Progress,
+    views::status::worst,
 };
 
 /// All parts together are cut here, before they are compressed.
@@ -248,7 +253,7 @@ async fn logs(mut client: Client, tablet: &str) -> anyhow::Result<Vec<LogFile>> 
     let request = GetLogsRequest {
         tablet: tablet.to_owned(),
     };
-    let answer = client.call_on_call(request, |mut api, it| async move { api.get_logs(it).await });
+    let answer = client.call(request, OnCallClient::get_logs);
     Ok(answer.await?.logs)
 }
 

@@ -6,7 +6,7 @@ use vt_proto::{audit::FindingId, wire::DeleteTabletRequest};
 
 use super::status;
 use crate::{
-    client::request_id,
+    client::{AdminClient, request_id},
     failure::{Failure, Kind},
     fetch::fetch_tablets,
     global::Global,
@@ -76,11 +76,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 accept_loss,
                 request_id: request_id(),
             };
-            let written = client
-                .call(request, |mut admin, request| async move {
-                    admin.delete_tablet(request).await
-                })
-                .await?;
+            let written = client.call(request, AdminClient::delete_tablet).await?;
             let deleted = Deleted {
                 revision: written.revision,
                 tablet: alias,

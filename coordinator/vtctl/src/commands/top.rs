@@ -17,7 +17,7 @@ use vt_proto::wire::{ActivityView, GetActivityRequest, KillSessionRequest};
 
 use super::status;
 use crate::{
-    client::Client,
+    client::{Client, OnCallClient},
     failure::Failure,
     global::Global,
     output::{self, Format},
@@ -45,12 +45,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
 /// What runs at all routers.
 pub async fn activity(client: &mut Client) -> Result<ActivityView, Failure> {
     let request = GetActivityRequest::default();
-    client
-        .call_on_call(
-            request,
-            |mut api, it| async move { api.get_activity(it).await },
-        )
-        .await
+    client.call(request, OnCallClient::get_activity).await
 }
 
 async fn look(client: &mut Client) -> Result<ClusterActivity, Failure> {
@@ -62,12 +57,7 @@ async fn look(client: &mut Client) -> Result<ClusterActivity, Failure> {
 
 async fn kill(global: &Global, request: KillSessionRequest) -> anyhow::Result<()> {
     let mut client = global.client()?;
-    client
-        .call_on_call(
-            request,
-            |mut api, it| async move { api.kill_session(it).await },
-        )
-        .await?;
+    client.call(request, OnCallClient::kill_session).await?;
     Ok(())
 }
 

@@ -74,9 +74,8 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
 
 async fn live(global: &Global) -> Result<Topology, anyhow::Error> {
     let mut client = global.client()?;
-    let send = |mut records: RecordsClient<_>, request| async move { records.read(request).await };
     let answer = client
-        .call_records(ReadRecordsRequest::default(), send)
+        .call(ReadRecordsRequest::default(), RecordsClient::read)
         .await?;
     Ok(Topology::of(answer))
 }
@@ -183,8 +182,7 @@ async fn follow(
     request: &mut WatchRecordsRequest,
     format: Format,
 ) -> anyhow::Result<String> {
-    let send = |mut records: RecordsClient<_>, request| async move { records.watch(request).await };
-    let mut updates = client.call_records(request.clone(), send).await?;
+    let mut updates = client.call(request.clone(), RecordsClient::watch).await?;
     loop {
         match updates.message().await {
             Ok(Some(update)) => {

@@ -15,7 +15,7 @@ use vt_proto::{
 
 use super::Written;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::{KeyspaceArgument, parsed},
@@ -203,11 +203,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                     .unwrap_or_default(),
                 request_id: request_id(),
             };
-            let answer = client
-                .call(request, |mut admin, request| async move {
-                    admin.create_user(request).await
-                })
-                .await?;
+            let answer = client.call(request, AdminClient::create_user).await?;
             tell(global, &answer, &format!("created user {name}"))
         }
         Command::Drop { name } => {
@@ -215,11 +211,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
                 name: name.clone(),
                 request_id: request_id(),
             };
-            let answer = client
-                .call(request, |mut admin, request| async move {
-                    admin.drop_user(request).await
-                })
-                .await?;
+            let answer = client.call(request, AdminClient::drop_user).await?;
             tell(global, &answer, &format!("dropped user {name}"))
         }
         other => change(&mut client, global, other).await,
@@ -305,11 +297,7 @@ async fn change(client: &mut Client, global: &Global, command: Command) -> anyho
         }
     };
     let told = format!("user {} {told}", request.name);
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.change_user(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::change_user).await?;
     tell(global, &answer, &told)
 }
 
@@ -336,10 +324,6 @@ fn tell(global: &Global, answer: &WriteResponse, text: &str) -> anyhow::Result<(
 
 async fn fetch(client: &mut Client, name: String) -> Result<Vec<User>, Failure> {
     let request = ListUsersRequest { stale: false, name };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_users(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_users).await?;
     Ok(answer.users.into_iter().map(User::from).collect())
 }

@@ -12,7 +12,7 @@ use vt_vschema::{Keyspace, limits};
 
 use super::schema::read_up_to;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::KeyspaceArgument,
@@ -94,9 +94,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
             let answer = global
                 .client()?
                 .patient(super::workflow::CHECK_PATIENCE)
-                .call(request, |mut admin, request| async move {
-                    admin.apply_vschema(request).await
-                })
+                .call(request, AdminClient::apply_vschema)
                 .await?;
             for warning in &answer.warnings {
                 output::note(&format!("warning: {warning}"));
@@ -121,9 +119,7 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
 /// The vschema of a keyspace.
 pub async fn fetch(client: &mut Client, keyspace: String) -> Result<Vschema, Failure> {
     let request = GetVschemaRequest { keyspace };
-    let answer = client.call(request, |mut admin, request| async move {
-        admin.get_vschema(request).await
-    });
+    let answer = client.call(request, AdminClient::get_vschema);
     answer.await.map(Vschema::from)
 }
 

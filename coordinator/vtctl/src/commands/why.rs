@@ -3,6 +3,7 @@
 use vt_proto::wire::ListEventsRequest;
 
 use crate::{
+    client::AdminClient,
     failure::{Failure, Kind},
     fetch::fetch_set,
     global::Global,
@@ -38,11 +39,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         limit: EVENTS_MAX,
         subject: format!("replica-set/{}", set.name),
     };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_events(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_events).await?;
     let why = explain(&set, &answer.events, answer.oldest, arguments.epoch);
     output::print(global.output, &why, Why::text)
 }

@@ -12,7 +12,7 @@ use vt_proto::wire::{
 
 pub use self::start::Start;
 use crate::{
-    client::{Client, request_id},
+    client::{Client, WorkflowsClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -164,9 +164,7 @@ fn request(name: &str, action: Action) -> ChangeWorkflowRequest {
 }
 
 async fn change(client: &mut Client, request: ChangeWorkflowRequest) -> Result<(), Failure> {
-    let call = client.call_workflows(request, |mut api, it| async move {
-        api.change_workflow(it).await
-    });
+    let call = client.call(request, WorkflowsClient::change_workflow);
     call.await.map(drop)
 }
 
@@ -174,9 +172,7 @@ pub async fn list(client: &mut Client, name: &str) -> Result<Vec<Workflow>, Fail
     let request = ListWorkflowsRequest {
         name: name.to_owned(),
     };
-    let call = client.call_workflows(request, |mut api, it| async move {
-        api.list_workflows(it).await
-    });
+    let call = client.call(request, WorkflowsClient::list_workflows);
     Ok(call
         .await?
         .workflows
@@ -196,9 +192,7 @@ pub async fn start(
     request: StartWorkflowRequest,
 ) -> anyhow::Result<StartWorkflowResponse> {
     let mut client = global.client()?.patient(CHECK_PATIENCE);
-    let call = client.call_workflows(request, |mut api, it| async move {
-        api.start_workflow(it).await
-    });
+    let call = client.call(request, WorkflowsClient::start_workflow);
     let answer = Progress::during("checking the tables", call).await?;
     let check = answer.check.clone().unwrap_or_default();
     for warning in &check.warnings {

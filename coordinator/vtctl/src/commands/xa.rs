@@ -8,7 +8,7 @@ use vt_proto::{
 };
 
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     output::{self, table},
@@ -108,11 +108,7 @@ async fn fetch(
     replica_set: String,
 ) -> Result<(String, Vec<PreparedTransaction>), Failure> {
     let request = ListPreparedRequest { replica_set };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.list_prepared(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::list_prepared).await?;
     Ok((answer.tablet, answer.transactions))
 }
 
@@ -131,11 +127,7 @@ async fn end(
         commit,
         request_id: request_id(),
     };
-    let written = client
-        .call(request, |mut admin, request| async move {
-            admin.end_prepared(request).await
-        })
-        .await?;
+    let written = client.call(request, AdminClient::end_prepared).await?;
     let ended = Ended {
         revision: written.revision,
         transaction: text,

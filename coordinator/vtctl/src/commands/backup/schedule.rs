@@ -3,7 +3,9 @@
 use vt_proto::wire::SetBackupRulesRequest;
 
 use super::fetch;
-use crate::{client::request_id, global::Global, output, views::backup::Policy, when};
+use crate::{
+    client::BackupsClient, client::request_id, global::Global, output, views::backup::Policy, when,
+};
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -74,9 +76,7 @@ pub async fn stop(replica_set: String, global: &Global) -> anyhow::Result<()> {
 async fn send(request: SetBackupRulesRequest, global: &Global) -> anyhow::Result<()> {
     let (mut client, set) = (global.client()?, request.replica_set.clone());
     client
-        .call_backups(request, |mut api, it| async move {
-            api.set_backup_rules(it).await
-        })
+        .call(request, BackupsClient::set_backup_rules)
         .await?;
     let sets = fetch(&mut client, Some(set)).await?.sets;
     let policies: Vec<Policy> = sets

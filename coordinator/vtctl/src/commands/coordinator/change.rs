@@ -11,7 +11,7 @@ use vt_proto::wire::{
 
 use super::{Wait, group};
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     output::{self, duration_text, note},
@@ -51,11 +51,7 @@ pub async fn add(global: &Global, address: String, wait: &Wait) -> anyhow::Resul
         address,
         request_id: request_id(),
     };
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.add_coordinator(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::add_coordinator).await?;
     let change = MembershipChange {
         joins: Some(answer.id),
         leaves: None,
@@ -70,9 +66,7 @@ pub async fn remove(global: &Global, id: u64, wait: &Wait) -> anyhow::Result<()>
         request_id: request_id(),
     };
     let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.remove_coordinator(request).await
-        })
+        .call(request, AdminClient::remove_coordinator)
         .await?;
     let change = MembershipChange {
         joins: None,
@@ -89,9 +83,7 @@ pub async fn replace(global: &Global, id: u64, address: String, wait: &Wait) -> 
         request_id: request_id(),
     };
     let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.replace_coordinator(request).await
-        })
+        .call(request, AdminClient::replace_coordinator)
         .await?;
     let change = MembershipChange {
         joins: Some(answer.id),
@@ -108,9 +100,7 @@ pub async fn set_address(global: &Global, id: u64, address: String) -> anyhow::R
     };
     let answer = global
         .client()?
-        .call(request, |mut admin, request| async move {
-            admin.set_coordinator_address(request).await
-        })
+        .call(request, AdminClient::set_coordinator_address)
         .await?;
     let written = super::super::Written {
         revision: answer.revision,
@@ -162,9 +152,7 @@ async fn ask_to_transfer(client: &mut Client, to: Option<u64>) -> anyhow::Result
         to: to.unwrap_or(0),
     };
     let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.transfer_leadership(request).await
-        })
+        .call(request, AdminClient::transfer_leadership)
         .await?;
     Ok(answer.to)
 }

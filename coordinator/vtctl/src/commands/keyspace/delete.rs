@@ -8,7 +8,7 @@ use vt_proto::wire::{DeleteKeyspaceRequest, ListReplicaSetsRequest, PurgeKeyspac
 
 use super::{POLL_INTERVAL, fetch, homes};
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     failure::{Failure, Kind},
     global::Global,
     keyspace_argument::KeyspaceArgument,
@@ -47,9 +47,7 @@ pub(super) async fn run(
         request_id: request_id(),
     };
     let delete = async |client: &mut Client| {
-        let call = client.call(request, |mut admin, it| async move {
-            admin.delete_keyspace(it).await
-        });
+        let call = client.call(request, AdminClient::delete_keyspace);
         call.await.map(|it| it.revision)
     };
     if !arguments.purge {
@@ -97,7 +95,7 @@ async fn sets_to_purge(
 ) -> Result<Vec<String>, Failure> {
     let call = client.call(
         ListReplicaSetsRequest::default(),
-        |mut admin, it| async move { admin.list_replica_sets(it).await },
+        AdminClient::list_replica_sets,
     );
     let sets = call.await?.replica_sets.into_iter().map(ReplicaSet::from);
     let sets = sets.filter(|set| homes.as_ref().is_none_or(|it| it.contains(&set.name)));
@@ -129,9 +127,7 @@ async fn purge(
     };
     let (mut dropped, mut progress) = (Vec::new(), Progress::quietly());
     loop {
-        let call = client.call(request.clone(), |mut admin, it| async move {
-            admin.purge_keyspace(it).await
-        });
+        let call = client.call(request.clone(), AdminClient::purge_keyspace);
         let again = "run the same command again when that is fixed";
         let answer = call.await.map_err(|failure| failure.next(again))?;
         dropped.extend(answer.dropped);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use vt_proto::wire::{CheckReplicasRequest, RowCheckOrder, TabletCheck};
 
 use crate::{
-    client::{Client, request_id},
+    client::{Client, OnCallClient, request_id},
     failure::{Failure, Kind},
     global::Global,
     output,
@@ -90,9 +90,7 @@ async fn follow(
     let (began, mut progress) = (Instant::now(), Progress::quietly());
     let mut all_answered = began;
     loop {
-        let asked = client.call_on_call(request.clone(), |mut api, it| async move {
-            api.check_replicas(it).await
-        });
+        let asked = client.call(request.clone(), OnCallClient::check_replicas);
         let tablets = asked.await?.tablets;
         let lacks_answers = tablets
             .iter()

@@ -4,7 +4,7 @@ use serde::Serialize;
 use vt_proto::wire::DeleteReplicaSetRequest;
 
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     global::Global,
     output,
 };
@@ -20,9 +20,7 @@ pub async fn run(replica_set: String, client: &mut Client, global: &Global) -> a
         replica_set: replica_set.clone(),
         request_id: request_id(),
     };
-    let written = client.call(request, |mut admin, it| async move {
-        admin.delete_replica_set(it).await
-    });
+    let written = client.call(request, AdminClient::delete_replica_set);
     let revision = written.await?.revision;
     output::print(
         global.output,

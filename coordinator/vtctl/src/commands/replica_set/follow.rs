@@ -16,7 +16,7 @@ use vt_proto::{
 
 use super::old_server::OldServer;
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     commands::{Written, keyspace::import},
     dump::{Made, Survey},
     failure::{Failure, Kind},
@@ -181,9 +181,7 @@ async fn send(client: &mut Client, follow: &Follow) -> Result<(), Failure> {
         follow: Some(follow.clone().into()),
         request_id: request_id(),
     };
-    let sent = client.call(request, |mut admin, it| async move {
-        admin.follow_server(it).await
-    });
+    let sent = client.call(request, AdminClient::follow_server);
     sent.await.map(drop)
 }
 
@@ -247,9 +245,7 @@ async fn end(client: &mut Client, name: &str, forget: bool) -> Result<Written, F
         forget,
         request_id: request_id(),
     };
-    let sent = client.call(request, |mut admin, it| async move {
-        admin.end_following(it).await
-    });
+    let sent = client.call(request, AdminClient::end_following);
     sent.await.map(|it| Written {
         revision: it.revision,
     })

@@ -20,7 +20,7 @@ use vt_store::{Store, StoreConfig};
 
 use super::{How, RestoreSummary, plan, start};
 use crate::{
-    client::{dial, failure_of},
+    client::{AdminClient, dial, failure_of},
     commands::{
         backup::{POLL, fetch},
         coordinator::backup as topology,
@@ -205,9 +205,7 @@ async fn plan_when_ready(
         };
         let sets = global
             .client()?
-            .call(request, |mut admin, it| async move {
-                admin.list_replica_sets(it).await
-            })
+            .call(request, AdminClient::list_replica_sets)
             .await?;
         if sets
             .replica_sets

@@ -1,6 +1,7 @@
 //! Asks the primaries how a statement can run without blocking writes, and shows the answer.
 
 use serde::Serialize;
+use tonic::transport::Channel;
 use vt_proto::{
     text::bytes_text,
     wire::{PlanSchemaChangeRequest, SchemaChangeMethod as Method},
@@ -11,6 +12,7 @@ use vt_sql::{
 };
 
 use crate::{
+    client::WorkflowsClient,
     commands::workflow::CHECK_PATIENCE,
     failure::{Failure, Kind},
     global::Global,
@@ -65,7 +67,7 @@ pub async fn plan(
             statements: vec![for_workflow.clone()],
         };
         let mut client = global.client()?.patient(CHECK_PATIENCE);
-        let call = client.call_workflows(request, |mut api, it| async move {
+        let call = client.call(request, async |api: &mut WorkflowsClient<Channel>, it| {
             match api.plan_schema_change(it).await {
                 // Older coordinators run every statement directly.
                 Err(status) if status.code() == tonic::Code::Unimplemented => {

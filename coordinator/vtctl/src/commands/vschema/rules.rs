@@ -3,7 +3,7 @@
 use vt_proto::wire::{self, RoutingRule, RoutingRules};
 
 use crate::{
-    client::{Client, request_id},
+    client::{AdminClient, Client, request_id},
     commands::{Written, schema::read_input},
     failure::{Failure, Kind},
     global::Global,
@@ -22,9 +22,7 @@ pub async fn apply(file: &str, client: &mut Client, global: &Global) -> anyhow::
         request_id: request_id(),
     };
     let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.apply_routing_rules(request).await
-        })
+        .call(request, AdminClient::apply_routing_rules)
         .await?;
     let revision = answer.revision;
     output::print(global.output, &Written { revision }, |_| {
@@ -34,11 +32,7 @@ pub async fn apply(file: &str, client: &mut Client, global: &Global) -> anyhow::
 
 pub async fn show(client: &mut Client, global: &Global) -> anyhow::Result<()> {
     let request = wire::GetRoutingRulesRequest {};
-    let answer = client
-        .call(request, |mut admin, request| async move {
-            admin.get_routing_rules(request).await
-        })
-        .await?;
+    let answer = client.call(request, AdminClient::get_routing_rules).await?;
     output::print(global.output, &answer, |it| {
         let row = |rule: &RoutingRule| {
             let target = rule.to_tables.first().map_or("(disabled)", String::as_str);
