@@ -72,7 +72,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .build_client(rpc)
         .build_server(rpc)
         .codec_path("crate::codec::Codec")
-        // Their hashes and tickets are for no log.
+        // These messages contain hashes and tickets, which must not appear in logs.
         .skip_debug([
             "Follow",
             "PageRequest",
@@ -82,9 +82,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         ])
         // One encoding of a change is sent to every subscriber.
         .bytes(".vitrail.v1.RecordsUpdate.changes")
-        // Encoded once and shared by all who watch.
+        // Encoded once and shared by all subscribers.
         .bytes(".vitrail.v1.RoutingUpdate")
-        // Rare and large: they would enlarge every report and desired state.
+        // These fields are rare and large. Without boxing they would enlarge every report and desired state.
         .boxed(".vitrail.v1.Report.tasks")
         .boxed(".vitrail.v1.Report.lock_queue")
         .boxed(".vitrail.v1.Desired.tasks")

@@ -72,12 +72,12 @@ mod tablet;
 
 /// The lock's name in the agent's data directory.
 const LOCK_FILE: &str = "agent.lock";
-/// How long sessions may go on after SIGTERM; below the time limits of service managers.
+/// How long sessions may continue after SIGTERM. It is below the stop timeouts of service managers.
 const DRAIN_LIMIT: Duration = Duration::from_secs(30);
-/// How long the other parts may take to end.
+/// How long the agent's other tasks may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// Beyond it, somebody else listens.
+/// How long to wait for a port to become free. After that, another process is assumed to be listening on it.
 const PORT_CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 const PORT_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -94,11 +94,11 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
     vt_process::register(&mut registry);
     pending_passwords::register(&config, &mut registry);
     passwords::follow(&config).await;
-    // The files are looked at as long as this lives.
+    // The TLS files are watched for changes as long as `live` exists.
     let (incoming, live) = open_http_port(&config, &mut registry).await?;
     let shared = Connections::new(&config, live.clone());
 
-    // What coordinators have said in this life, for the accounts of users.
+    // The routing snapshots received from coordinators since this start. The users' accounts are kept from them.
     let snapshots = watch::Sender::new(Arc::default());
     let supervised = start_supervisor(
         &config,
@@ -158,12 +158,12 @@ pub async fn run(config: Config, config_path: PathBuf) -> anyhow::Result<()> {
 
 fn announce(started: &watch::Sender<bool>) {
     started.send_replace(true);
-    // Fails only where there is no service manager to tell.
+    // This fails only if there is no service manager to notify.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     tracing::info!("the agent is up");
 }
 
-/// The watchdog, and the checks of this host that take too long to run when the leader asks.
+/// Starts the watchdog, and the checks of this host that are too slow to run when the leader asks.
 fn start_checks(
     config: &Config,
     topology: &Topology,
@@ -212,7 +212,7 @@ fn mysqld_metrics(config: &Config, registry: &mut Registry) -> Option<ServerMetr
     ))
 }
 
-/// Whose accounts the supervisor keeps.
+/// The users for which the supervisor maintains MySQL accounts.
 fn known_users(
     config: &Config,
     snapshots: &watch::Sender<Arc<RoutingSnapshot>>,
@@ -225,7 +225,7 @@ fn known_users(
     })
 }
 
-/// How the router and the supervisor hear of keyspaces and users.
+/// Builds the task that gets keyspaces and users from the coordinators for the router and the supervisor.
 fn routing_watch(
     config: &Config,
     shared: &Connections,
@@ -242,7 +242,7 @@ fn routing_watch(
     }
 }
 
-/// By what name other routers hear of this one.
+/// The name by which other routers know this one.
 fn name(config: &Config) -> String {
     let listen = config.router.as_ref().map(|section| section.listen);
     match &config.tablet {
@@ -251,7 +251,7 @@ fn name(config: &Config) -> String {
     }
 }
 
-/// What the router serves from until a coordinator answers: the snapshot that an earlier life kept, if there is one.
+/// The routing to use until a coordinator answers: the snapshot saved by an earlier run, if there is one.
 fn kept_topology(
     data_dir: &Path,
     shared: &Connections,
@@ -266,12 +266,12 @@ fn kept_topology(
     (topology, kept)
 }
 
-/// The pages are public to whoever reaches the port: there the agent alone shows a certificate, and none on loopback.
+/// Opens the HTTP port. Its pages are public, so clients need no certificate, and on loopback there is no TLS.
 async fn open_http_port(
     config: &Config,
     registry: &mut Registry,
 ) -> anyhow::Result<(Incoming, Option<Live>)> {
-    // Where it stays taken, the bind says so.
+    // If the port stays in use, the bind below reports that.
     wait_until_free(config.http_listen).await.ok();
     let listener = http::bind(config.http_listen).await?;
     let metrics = TlsMetrics::default();
@@ -284,7 +284,7 @@ async fn open_http_port(
             mode = Mode::ServerOnly(live.clone());
         }
         if config.tablet.is_some() {
-            // Its mysqld may show the same certificate.
+            // The tablet's mysqld may use the same certificate, and must then reload it when it changes.
             let socket = Layout::new(&config.data_dir, None).socket();
             let password = config.credentials.admin.clone();
             tokio::spawn(renew(live.clone(), socket, password));
@@ -295,7 +295,7 @@ async fn open_http_port(
     Ok((incoming.context("http_listen")?, kept))
 }
 
-/// Who wants to know the routing state: the router, and whoever keeps the accounts of its users.
+/// Passes each routing snapshot to the router, and to the task that maintains the users' accounts.
 struct RoutingPublisher(Topology, watch::Sender<Arc<RoutingSnapshot>>);
 
 impl Publish for RoutingPublisher {
@@ -397,7 +397,7 @@ async fn start_supervisor(
     Ok(Some((handle, arrivals, known)))
 }
 
-/// Under a service manager that wants to be told of readiness the guard is a unit of its own; elsewhere it is started from here.
+/// The program and configuration with which to start the guard. `None` under systemd, where the guard is its own unit.
 fn guard_program(config_path: &Path) -> anyhow::Result<Option<(PathBuf, PathBuf)>> {
     if env::var_os("NOTIFY_SOCKET").is_some() {
         return Ok(None);
@@ -502,15 +502,15 @@ fn server_tls(wanted: config::ServerTls, live: Option<&Live>) -> anyhow::Result<
     }
 }
 
-/// The router's threads share their port, and would share it with another router of the same user too: so somebody who listens
-/// there already is looked for first, by a listener that does not share.
+/// Fails if the router's port is in use. The router's threads share their port, and would silently share it with
+/// another router of the same user, so this check uses a listener that does not share.
 async fn refuse_taken(listen: SocketAddr) -> anyhow::Result<()> {
     wait_until_free(listen).await.map_err(|error| {
         anyhow::anyhow!("[router] listen: cannot bind {listen}: {error}; choose another address")
     })
 }
 
-/// An agent that was killed closes its ports a moment after its lock is free.
+/// Waits briefly for a port to be free: a killed agent closes its ports a moment after it releases its lock.
 async fn wait_until_free(listen: SocketAddr) -> std::io::Result<()> {
     let deadline = Instant::now() + PORT_CLOSE_TIME_MAX;
     loop {
@@ -523,13 +523,13 @@ async fn wait_until_free(listen: SocketAddr) -> std::io::Result<()> {
     }
 }
 
-/// Creates the data directory for its owner alone.
+/// Creates the agent's data directory with mode 0750.
 fn prepare_directory(data_dir: &Path) -> anyhow::Result<()> {
     vt_store::create_folder(data_dir, 0o750)
         .with_context(|| format!("data_dir: {} cannot be created", data_dir.display()))
 }
 
-/// One agent per directory.
+/// Locks the data directory, so that only one agent uses it.
 fn take_lock(data_dir: &Path) -> anyhow::Result<File> {
     let path = data_dir.join(LOCK_FILE);
     let locked =
@@ -554,10 +554,10 @@ async fn wait_for_signal() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sessions first, while the tablet is still supervised; then the rest.
+/// Stops the agent. Sessions are drained first, while the tablet is still supervised.
 async fn stop(router: Option<RouterHandle>, cancel: CancellationToken, mut tasks: JoinSet<()>) {
     tracing::info!("stopping; mysqld keeps running");
-    // Fails only where there is no service manager to tell.
+    // This fails only if there is no service manager to notify.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
     if let Some(router) = router {
         router.drain(DRAIN_LIMIT).await;

@@ -31,13 +31,13 @@ mod credentials;
 mod limits;
 mod section;
 
-/// What this host's mysqld is in the cluster.
+/// The identity of this host's tablet in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TabletConfig {
     pub alias: TabletAlias,
     pub replica_set: ReplicaSetName,
     pub kind: TabletKind,
-    /// How others reach this host.
+    /// The host name or address at which other hosts reach this one.
     pub host: String,
 }
 
@@ -46,14 +46,14 @@ pub struct TabletConfig {
 pub struct MysqldConfig {
     pub port: u16,
     pub data_dir: PathBuf,
-    /// Where `bin/mysqld` or `sbin/mysqld` lies; else VT_MYSQL_PREFIX, the default prefix, PATH.
+    /// The directory with `bin/mysqld` or `sbin/mysqld`. If unset, tries VT_MYSQL_PREFIX, the default prefix and PATH.
     pub prefix: Option<PathBuf>,
-    /// The user's own settings, included where they do not contradict owned ones.
+    /// A file with the operator's own mysqld settings. They must not contradict those that Vitrail manages.
     pub include: Option<PathBuf>,
     pub innodb_buffer_pool_size: Option<String>,
-    /// Fresh data that all tablets of this host begin with, made by the first that needs them.
+    /// An initialized data directory that all tablets of this host start from. The first that needs it creates it.
     pub template_dir: Option<PathBuf>,
-    /// A client whose lock blocks the applier for longer is ended.
+    /// A client whose lock blocks the replication applier for longer than this is killed.
     pub applier_wait_max: Duration,
 }
 
@@ -62,37 +62,37 @@ pub struct MysqldConfig {
 pub struct TlsFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// Who signs the certificates that clients show; `None`: they are asked for none.
+    /// The CA that signs client certificates. `None`: clients are not asked for one.
     pub client_ca: Option<PathBuf>,
 }
 
-/// How the servers of other hosts are reached.
+/// How connections to the MySQL servers of other hosts are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ServerTls {
-    /// The router's statements travel in plain text; all else is encrypted.
+    /// The router's statements are sent unencrypted; all other connections are encrypted.
     Off,
-    /// Encrypted, whoever answers.
+    /// Encrypted, without verifying the server's certificate.
     #[default]
     Encrypt,
-    /// Encrypted, and the server shows a certificate for its host, of a CA of `[tls]`.
+    /// Encrypted, and the server's certificate must name its host and be signed by a CA from `[tls]`.
     Verify,
 }
 
-/// The MySQL front.
+/// The settings of the router, which accepts MySQL clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouterConfig {
     pub listen: SocketAddr,
     pub users_file: PathBuf,
     pub tls: Option<TlsFiles>,
-    /// As [`Config::server_tls`], where `[router]` has the key.
+    /// The value of `server_tls` if it is set in `[router]`; see [`Config::server_tls`].
     server_tls: Option<ServerTls>,
-    /// Statements that take longer are ended.
+    /// Statements that run longer than this are killed.
     pub statement_time_max: Option<Duration>,
     /// Transactions that are open for longer are rolled back.
     pub transaction_time_max: Option<Duration>,
-    /// Where it is: replicas of that cell are asked first. `None`: where the tablet is.
+    /// The router's cell, whose replicas are preferred for reads. `None`: the tablet's cell.
     pub cell: Option<CellName>,
-    /// Replicas that lag more behind do not answer.
+    /// Replicas with more lag than this get no reads.
     pub replica_lag_max: Option<Duration>,
     /// Clients without TLS are refused.
     pub is_tls_required: bool,
@@ -102,26 +102,26 @@ pub struct RouterConfig {
     pub keyspaces_by_sql: Option<ReplicaSetName>,
     /// Clients are offered no TLS.
     pub is_tls_off: bool,
-    /// What clients are told instead of the router's own word for the servers' version.
+    /// The server version to report to clients, instead of the router's default.
     pub server_version: Option<String>,
     pub limits: RouterLimits,
     pub audit: AuditConfig,
-    /// A client that takes nothing of its answer for so long is left. `None`: the router's default.
+    /// A client that reads none of its response for this long is disconnected. `None`: the router's default.
     pub client_write_time_max: Option<Duration>,
-    /// How long a read waits on a replica for what its session wrote; zero: it does not. `None`: the router's default.
+    /// How long a read waits for a replica to apply its session's writes; zero: no wait. `None`: the router's default.
     pub read_wait: Option<Duration>,
-    /// Statements that take so long get a line in the log.
+    /// Statements that take at least this long are logged.
     pub slow_statement: Option<Duration>,
-    /// One of so many statements gets a line in the log.
+    /// One in this many statements is logged as a sample.
     pub log_one_of: Option<NonZeroU32>,
 }
 
-/// Spans of statements.
+/// The settings for tracing statements with OpenTelemetry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingConfig {
-    /// Where an OpenTelemetry collector takes OTLP over gRPC.
+    /// The address at which an OpenTelemetry collector accepts OTLP over gRPC.
     pub collector: Endpoint,
-    /// One of so many statements begins a trace of its own; `None`: only those of clients that trace have spans.
+    /// One in this many statements starts a new trace. `None`: only statements that clients trace get spans.
     pub one_of: Option<NonZeroU32>,
     /// Servers get the ids of traced statements, in a comment.
     pub tell_server: bool,
@@ -147,11 +147,11 @@ pub struct Config {
     pub coordinators: Vec<Endpoint>,
     pub data_dir: PathBuf,
     pub http_listen: SocketAddr,
-    /// For coordinators and for its own pages; None: plaintext, on loopback.
+    /// TLS for connections to coordinators and for the agent's HTTP pages. `None`: plaintext, on loopback.
     pub tls: Option<ControlTls>,
     pub server_tls: ServerTls,
     pub credentials: Credentials,
-    /// Both or neither: a tablet is one mysqld under this agent.
+    /// The `[tablet]` and `[mysqld]` sections, which must be given together or not at all.
     pub tablet: Option<(TabletConfig, MysqldConfig)>,
     pub router: Option<RouterConfig>,
     pub tracing: Option<TracingConfig>,
@@ -168,7 +168,7 @@ impl Config {
         files.map(|it| it.ca.as_path())
     }
 
-    /// For the agent's own connections to the servers of other hosts.
+    /// The TLS settings for the agent's own connections to the servers of other hosts.
     pub fn peer_tls(&self) -> anyhow::Result<ClientTls> {
         if let Some(ca) = self.server_ca() {
             return Ok(ClientTls::VerifiedBy(ca.to_owned()));
@@ -179,7 +179,7 @@ impl Config {
     }
 }
 
-/// Everything that is wrong, one mistake a line.
+/// All errors in a configuration, one per line.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
 pub struct ConfigErrors(pub Vec<String>);
@@ -419,7 +419,7 @@ fn server_tls(section: &mut Section, has_ca: bool) -> Option<ServerTls> {
     })
 }
 
-/// Clients read the numbers that it begins with.
+/// Validates a configured server version. Clients parse its leading numbers.
 fn server_version(text: String) -> Result<String, String> {
     let numbers = text
         .split(['.', '-'])
@@ -478,7 +478,7 @@ fn resolve_router_tls(section: &mut Section) -> Option<TlsFiles> {
     }
 }
 
-/// Whether a file has certificates in it at all.
+/// Checks that a file contains at least one PEM certificate.
 fn check_certificates(path: &Path) -> Result<(), String> {
     let shown = path.display();
     let pem = vt_tls::files::read(path)
@@ -524,7 +524,7 @@ fn resolve_log(mut section: Section, errors: &mut Vec<String>) -> Option<LogConf
     })
 }
 
-/// A file with secrets is readable by its owner alone.
+/// Checks that a file with secrets is accessible only to its owner.
 pub(crate) fn check_secret_permissions(path: &Path) -> Result<(), String> {
     let metadata = fs::metadata(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => format!("{}: does not exist", path.display()),
@@ -541,7 +541,7 @@ pub(crate) fn check_secret_permissions(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// What `coordinators` contains, as `host:port`.
+/// Parses an entry of `coordinators`, which has the form `host:port`.
 pub(crate) fn parse_endpoint(text: &str) -> Result<Endpoint, String> {
     endpoint(text)
 }

@@ -5,18 +5,19 @@ use std::{io, sync::Arc, time::Duration};
 
 use tokio::{sync::Mutex, time::timeout};
 
-/// A file of a few hundred bytes takes milliseconds; a busy disk may take seconds, and no one that works takes this long.
+/// The timeout for a small write. That takes milliseconds, or seconds on a busy disk, but never this long on a working
+/// one.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// One place that is written to, by one write at a time.
+/// Runs the writes to one location, one at a time.
 #[derive(Clone, Debug, Default)]
 pub struct DiskWrites {
     under_way: Arc<Mutex<()>>,
 }
 
 impl DiskWrites {
-    /// Carries out a write on a thread of its own. One that is late is told as failed and may take effect later, but never after a
-    /// write that was begun after it.
+    /// Runs a write on its own thread. One that times out is reported as failed, and may still take effect later, but
+    /// never after a write that was started after it.
     pub async fn run<T: Send + 'static>(
         &self,
         write: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_write_that_hangs_is_the_only_one() {
+    async fn a_hanging_write_makes_later_writes_fail_until_it_ends() {
         let writes = DiskWrites::default();
         let (release, released) = mpsc::channel::<()>();
         let (ended, mut end) = tokio::sync::mpsc::channel(1);
@@ -72,7 +73,7 @@ mod tests {
         assert!(second.unwrap_err().to_string().contains("an earlier write"));
         drop(release);
         end.recv().await.unwrap();
-        // Its turn ends right after its last word.
+        // The hanging write releases the lock right after it sends its message.
         drop(writes.under_way.lock().await);
         assert_eq!(writes.run(|| Ok(7)).await.unwrap(), 7);
     }

@@ -28,28 +28,28 @@ mod state;
 pub const SOCKET_FILE: &str = "guard.sock";
 pub const STATE_FILE: &str = "guard.json";
 pub const LOCK_FILE: &str = "guard.lock";
-/// In mysqld's data directory while it is made. mysqld takes a directory for empty where names begin with a dot.
+/// A marker in mysqld's data directory during initialization. The leading dot lets mysqld treat the directory as empty.
 pub const INITIALISING_FILE: &str = ".vitrail-initialising";
-/// What the guard itself says, when it is started detached.
+/// The guard's own log, if it is started detached.
 pub const LOG_FILE: &str = "guard.log";
 
-/// A process that was killed gives its memory back in less, also on a busy machine.
+/// How long to wait for a killed process to release its lock. It frees its memory sooner, even on a busy machine.
 const HOLDER_END_TIME_MAX: Duration = Duration::from_secs(3);
 const HOLDER_LOOK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Longest path of a unix socket that the kernel takes, without the closing NUL.
 pub const SOCKET_PATH_LENGTH_MAX: usize = 107;
 
-/// Where a guard works.
+/// The directories that a guard uses.
 #[derive(Clone, Debug)]
 pub struct GuardConfig {
-    /// The agent's data directory: the control socket, the state and the markers lie here.
+    /// The agent's data directory, which holds the control socket, the state file and the markers.
     pub data_dir: PathBuf,
-    /// mysqld's data directory: a mysqld that runs in it is adopted, unless it only makes it.
+    /// mysqld's data directory. A mysqld that runs in it is adopted, unless it is only initializing the directory.
     pub mysql_dir: PathBuf,
 }
 
-/// Why a guard cannot work.
+/// Why a guard cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
     #[error("another guard is already running in {}, so this one exits", .0.display())]
@@ -78,10 +78,10 @@ impl GuardError {
     }
 }
 
-/// Works until it is told to end by SIGTERM or SIGINT; then mysqld has ended before. To be called from the first thread
-/// before there are others: a thread that does not block these signals would take them, and end the process.
+/// Runs the guard until SIGTERM or SIGINT, and returns after mysqld has exited. Call it before any other thread exists:
+/// a thread that does not block these signals would receive them, and end the process.
 pub fn run(config: &GuardConfig) -> Result<(), GuardError> {
-    // Detached from the terminal and from the agent's process group. It fails where systemd made us leader already.
+    // Detach from the terminal and the agent's process group. This fails if systemd already made the guard a leader.
     let _ = nix::unistd::setsid();
     let signals = termination_signals();
     // Blocked here, before any thread exists, so that the waiting thread alone receives them. mysqld sets its own mask.
@@ -110,7 +110,7 @@ fn termination_signals() -> SigSet {
     signals
 }
 
-/// One guard per directory.
+/// Locks the data directory, so that only one guard uses it.
 fn take_lock(data_dir: &Path) -> Result<File, GuardError> {
     let path = data_dir.join(LOCK_FILE);
     match lock_alone(&path) {
@@ -120,8 +120,8 @@ fn take_lock(data_dir: &Path) -> Result<File, GuardError> {
     }
 }
 
-/// Locks a file for this process. The kernel drops the lock with the process, however it ends; one that was killed may take a moment
-/// for that, which is waited for. `None`: another process works on.
+/// Locks a file exclusively. The kernel releases the lock when its process ends, so this waits briefly in case the
+/// holder was just killed. `None`: another process still holds the lock.
 pub fn lock_alone(path: &Path) -> std::io::Result<Option<File>> {
     let mut options = File::options();
     let file = options.create(true).truncate(false).write(true);
@@ -137,7 +137,7 @@ pub fn lock_alone(path: &Path) -> std::io::Result<Option<File>> {
     }
 }
 
-/// Writes a small file whole: after a crash the old or the new contents are there, never a part.
+/// Writes a small file atomically: after a crash it has either its old or its new contents.
 pub fn write_durably(path: &Path, contents: &[u8]) -> std::io::Result<()> {
     use std::io::Write;
     let fresh = path.with_extension("new");

@@ -20,7 +20,7 @@ use vt_tls::listen::{Incoming, Limits};
 
 use crate::{metrics, mysqld::server_metrics::ServerMetrics, uplink::report::Outgoing};
 
-/// Prometheus, a load balancer and some people; handshakes as in other listeners.
+/// Enough for Prometheus, a load balancer and a few people. The handshake limit matches the other listeners.
 pub const LIMITS: Limits = Limits {
     connections: 256,
     connections_per_address: 256,
@@ -29,32 +29,32 @@ pub const LIMITS: Limits = Limits {
     handshake_time: Duration::from_secs(5),
 };
 
-/// The status page needs no sign-in, and an error of MySQL may quote a row or name a user.
+/// Shown instead of error details: the status page has no login, and a MySQL error may quote a row or a user.
 const DETAILS: &str = "see `vtctl tablet show`";
 
-/// What the pages are made of.
+/// The data sources of the HTTP pages.
 pub struct Pages {
     pub registry: Arc<Registry>,
-    /// None for a router alone.
+    /// `None` if the agent is only a router.
     pub mysqld: Option<ServerMetrics>,
-    /// None for a router alone.
+    /// `None` if the agent is only a router.
     pub reports: Option<watch::Receiver<Option<Arc<Outgoing>>>>,
-    /// Whether a leading coordinator listens.
+    /// Whether the agent is connected to the coordinators' leader.
     pub coordinator: watch::Receiver<bool>,
-    /// The routing snapshot in use; nothing without a router.
+    /// Returns the current routing snapshot, or `None` if there is no router.
     pub routing: Box<dyn Fn() -> Option<Arc<RoutingSnapshot>> + Send + Sync>,
     /// Set once everything has been started.
     pub started: watch::Receiver<bool>,
 }
 
-/// Takes the port; refused ports are told at once.
+/// Binds the HTTP port, so that an unavailable port is reported immediately.
 pub async fn bind(listen: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(listen).await.map_err(|error| {
         anyhow::anyhow!("http_listen: cannot bind {listen}: {error}; choose another address")
     })
 }
 
-/// Answers until cancelled.
+/// Serves HTTP requests until cancelled.
 pub async fn serve(listener: Incoming, pages: Pages, cancel: CancellationToken) {
     let app = Router::new()
         .route("/", get(status_page))
@@ -79,7 +79,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
     )
 }
 
-/// Ready: everything has been started, and what this host is for can be done.
+/// The agent is ready once everything has started and its mysqld, if it has one, is running.
 async fn ready(State(pages): State<Arc<Pages>>) -> (StatusCode, String) {
     let report = newest(&pages);
     let started = *pages.started.borrow();

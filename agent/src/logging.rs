@@ -8,16 +8,16 @@ use vt_proto::log_tail::LogTail;
 
 use crate::config::{LogConfig, LogFormat};
 
-/// Unless the filter names it.
+/// Silences the log of `mysql_async`, unless the configured filter mentions that crate.
 const QUIET: &str = "mysql_async=off";
 
-/// What was logged last.
+/// The most recent log output.
 pub static TAIL: LogTail = LogTail::new();
 
-/// Starts logging for the whole process; once.
+/// Starts logging for the whole process. Call it only once.
 pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     let filter: EnvFilter = config.filter.parse().context("invalid log filter")?;
-    // It logs each error that it returns, also those of a mysqld that was just killed; they are logged where they are handled.
+    // `mysql_async` logs every error that it returns, even for a just-killed mysqld. Callers log them instead.
     let quiet = QUIET.parse().context("invalid log filter")?;
     let filter = match config.filter.contains("mysql_async") {
         true => filter,
@@ -34,7 +34,7 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     started.map_err(|error| anyhow::anyhow!("logging cannot be started: {error}"))
 }
 
-/// Standard output and the tail. Each write is one whole event.
+/// Writes to standard output and to `TAIL`. Each write is one whole event.
 struct Output;
 
 impl io::Write for Output {
@@ -50,7 +50,7 @@ impl io::Write for Output {
     }
 }
 
-/// Names and statements of users appear in many events. None of them may begin a line that looks like another event.
+/// Escapes control characters, so that a user's name or statement in an event cannot forge another log line.
 fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     let text = event.strip_suffix(b"\n").unwrap_or(event);
     let is_unsafe = |byte: &u8| *byte < b' ' && *byte != b'\t';
@@ -68,8 +68,8 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(line)
 }
 
-/// From now on every panic says what happened and aborts the process, in whatever thread or task it is: nobody goes on beside a
-/// part that is gone.
+/// Makes a panic in any thread or task print its message and abort the process, so that the agent never keeps running
+/// with one component dead.
 pub fn end_at_panics() {
     let say = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_one_line() {
+    fn control_characters_in_a_log_event_are_escaped() {
         assert_eq!(*one_line(b"a\nb\r\0c\n"), *b"a\\nb\\r\\x00c\n");
         assert_eq!(*one_line(b"a b\n"), *b"a b\n");
     }

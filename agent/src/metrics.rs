@@ -11,7 +11,7 @@ use prometheus_client::{
 use vt_agent_core::Action;
 use vt_proto::report::{DiskState, MysqldState, Report, ThreadState, WriteCause};
 
-/// What Prometheus must be told about the text.
+/// The Content-Type header of the metrics page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// An action and how it ended.
@@ -21,7 +21,7 @@ pub struct ActionLabels {
     outcome: String,
 }
 
-/// A gauge that is absent while its value is not known: 0 would be an alarm, or hide one.
+/// A gauge that is omitted while its value is unknown, because 0 could trigger an alert or hide one.
 #[derive(Clone, Debug, Default)]
 struct KnownGauge(Arc<ArcSwapOption<i64>>);
 
@@ -44,7 +44,7 @@ impl EncodeMetric for KnownGauge {
     }
 }
 
-/// A gauge of milliseconds, shown in Prometheus' base unit.
+/// A gauge that is set in milliseconds and exported in seconds.
 #[derive(Debug)]
 struct InSeconds(KnownGauge);
 
@@ -65,7 +65,7 @@ fn number(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// What the supervisor sees and does.
+/// Metrics of the supervisor's observations and actions.
 #[derive(Clone, Default)]
 pub struct SupervisorMetrics {
     actions: Family<ActionLabels, Counter>,
@@ -92,7 +92,6 @@ pub struct SupervisorMetrics {
 }
 
 impl SupervisorMetrics {
-    /// Names them in the registry.
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("vt_agent");
         registry.register(
@@ -210,7 +209,7 @@ impl SupervisorMetrics {
         }
     }
 
-    /// Takes over what a report says, and how many commits wait for acknowledgements.
+    /// Updates the gauges from a report and from the number of commits that wait for acknowledgements.
     pub fn observe(&self, report: &Report, wait_sessions: u32) {
         let flag = i64::from;
         self.mysqld_up
@@ -230,7 +229,7 @@ impl SupervisorMetrics {
         self.replica_sql_running.set(flag(
             replication.is_some_and(|channel| channel.sql == ThreadState::On),
         ));
-        // Who follows nobody is not behind.
+        // A server without a replication source has no lag.
         self.replica_lag_ms
             .set(replication.map_or(Some(0), |channel| channel.lag_ms));
         self.replica_heartbeat_age_ms
@@ -275,7 +274,7 @@ impl SupervisorMetrics {
     }
 }
 
-/// All of a registry as Prometheus reads it.
+/// Encodes all metrics of a registry in the Prometheus text format.
 pub fn text(registry: &Registry) -> String {
     let mut text = String::new();
     // Writing to a string does not fail; an empty page would show it.
@@ -288,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_absent() {
+    fn a_gauge_with_an_unknown_value_is_omitted() {
         let mut registry = Registry::default();
         let metrics = SupervisorMetrics::default();
         metrics.register(&mut registry);

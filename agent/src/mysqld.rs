@@ -50,32 +50,32 @@ mod tests;
 
 /// The internal accounts of every mysqld.
 pub const ADMIN_USER: &str = "vt_admin";
-/// Being copied; each tablet replicates with an account of its own.
+/// The account that CLONE uses on the donor. For replication, each tablet has its own account.
 pub const CLONE_USER: &str = "vt_clone";
 pub const APP_USER: &str = "vt_app";
 /// The schema of Vitrail's own tables on every tablet; the router's account cannot see it.
 pub const INTERNAL_SCHEMA: &str = "vitrail";
-/// In mysqld's data directory: whose it is.
+/// The file in mysqld's data directory that names the tablet that owns it.
 pub const OWNER_FILE: &str = "vitrail-tablet";
-/// What no application may see, by partial revokes.
+/// The schemas that partial revokes hide from applications.
 const INTERNAL_SCHEMAS: [&str; 3] = ["mysql", "sys", INTERNAL_SCHEMA];
-/// Which rows of `performance_schema.threads` are sessions of applications: all but the agents', the host's root user's and the server's own.
-/// A user of the routers may be named root too, and comes over TCP.
+/// Selects application sessions in `performance_schema.threads`: all except those of the agents, local root and mysqld
+/// itself. A router user may also be named root, but connects over TCP.
 pub const IS_CLIENT: &str = "processlist_user NOT IN ('vt_admin', 'vt_clone', 'event_scheduler', 'system user') \
      AND (processlist_user <> 'root' OR COALESCE(processlist_host, 'localhost') <> 'localhost') \
      AND processlist_user NOT LIKE 'vtr\\_%'";
 
-/// A text inside single quotes of a statement.
+/// Escapes text for use inside single quotes in SQL.
 pub(crate) fn quoted(text: &str) -> String {
     text.replace('\\', "\\\\").replace('\'', "\\'")
 }
 
-/// Where the files of one tablet lie.
+/// The paths of one tablet's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     /// The agent's data directory: sockets, my.cnf, logs, markers.
     pub data_dir: PathBuf,
-    /// mysqld's data directory; nothing but mysqld's files lie in it.
+    /// mysqld's data directory, which contains only mysqld's files.
     pub mysql_dir: PathBuf,
 }
 
@@ -88,12 +88,12 @@ impl Layout {
         }
     }
 
-    /// mysqld's directory is there, and was made by an agent, whole.
+    /// Whether mysqld's data directory exists and was fully initialised by an agent.
     pub fn is_prepared(&self) -> io::Result<bool> {
         self.mysql_dir.join(OWNER_FILE).try_exists()
     }
 
-    /// Where an operator says that the data of this tablet are lost for good. It holds for one directory that is made in their place.
+    /// The file that an operator creates to declare this tablet's data lost. It permits one new data directory.
     pub fn given_up(&self) -> PathBuf {
         self.data_dir.join("data-given-up")
     }
@@ -121,12 +121,12 @@ impl Layout {
         self.data_dir.join("backup/jobs")
     }
 
-    /// Where the archive waits while the store is away.
+    /// The directory that buffers the binary log archive while the backup store is unreachable.
     pub fn spool_dir(&self) -> PathBuf {
         self.data_dir.join("backup/spool")
     }
 
-    /// Where transactions that were cut off are kept.
+    /// The directory for transactions that were truncated from the binary log.
     pub fn lost_dir(&self) -> PathBuf {
         self.data_dir.join("lost")
     }

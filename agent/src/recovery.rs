@@ -26,18 +26,18 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// Until the tables and privileges are there.
+/// The polling interval until the tables and privileges for atomic commits exist.
 const PERIOD_AT_FIRST: Duration = Duration::from_millis(100);
 const CLEANING_PERIOD: Duration = Duration::from_millis(CLEANING_MS);
 
 pub struct Recovery {
     pub socket: PathBuf,
     pub credentials: Credentials,
-    /// For the primaries of other replica sets.
+    /// The TLS settings for connections to the primaries of other replica sets.
     pub tls: vt_client::ClientTls,
     pub topology: Topology,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
-    /// For the reports: this server has the tables and privileges.
+    /// Whether this server has the tables and privileges for atomic commits. It is sent in the reports.
     pub is_ready: watch::Sender<bool>,
 }
 
@@ -58,7 +58,7 @@ impl Recovery {
         })
     }
 
-    /// A replica set without shards may be a clone for a move. Its branches are another's, and end as they do there.
+    /// A replica set without shards may be a clone for a move. Its branches then belong to the source and end as there.
     fn has_shards(&self) -> bool {
         let (snapshot, reports) = (self.topology.load(), self.reports.borrow());
         let mut shards = snapshot.keyspaces.iter().flat_map(|it| &it.shards);
@@ -82,7 +82,7 @@ impl Recovery {
                 continue;
             }
             let looked = async {
-                // A new connection may lead to other data, such as those of a restore.
+                // A new connection may see different data, for example after a restore.
                 let (mut open, is_new) = match conn.take() {
                     Some(open) => (open, false),
                     None => (self.connect().await?, true),

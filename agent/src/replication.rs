@@ -23,7 +23,7 @@ mod tests;
 
 pub(crate) use crate::mysqld::quoted;
 
-/// A name inside backquotes of a statement.
+/// Escapes a name for use inside backquotes in SQL.
 pub(crate) fn identifier(name: &str) -> String {
     name.replace('`', "``")
 }

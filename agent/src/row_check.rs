@@ -39,7 +39,7 @@ const REQUESTS_KEPT: usize = 64;
 pub struct RowChecker {
     path: PathBuf,
     own: Server,
-    /// For the primary.
+    /// The account for connecting to the primary.
     account: Account,
     tls: ClientTls,
     reports: watch::Receiver<Option<Arc<Outgoing>>>,
@@ -51,7 +51,7 @@ pub struct RowChecker {
 #[derive(Default)]
 struct Orders {
     waiting: Option<RowCheckOrder>,
-    /// Requests are repeated, and two operators must not restart each other's check for ever.
+    /// The ids of recent requests. Requests get resent, and two operators must not keep restarting each other's check.
     seen: VecDeque<String>,
 }
 
@@ -91,7 +91,7 @@ impl RowChecker {
         })
     }
 
-    /// Takes an order, and returns the state. A check counts as running while an order waits.
+    /// Accepts an order and returns the check's state. A check counts as running while its order is pending.
     pub fn answer(&self, order: &RowCheckOrder) -> RowCheck {
         let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut check = self.state.borrow().clone();
@@ -178,7 +178,7 @@ impl RowChecker {
                 tracing::debug!(%error, "cannot save the result of the check of rows");
                 changes.mark_changed();
             }
-            // Progress can wait, but a result is saved at once.
+            // Progress is saved periodically, but a result is saved at once.
             let mut state = self.state.subscribe();
             drop(
                 timeout(

@@ -17,7 +17,7 @@ pub const STATE_FILE: &str = "agent-state.json";
 /// The version of the file's layout.
 pub const VERSION: u32 = 1;
 
-/// Why there is no usable state.
+/// Why the state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     #[error("{}: {source}", path.display())]
@@ -106,7 +106,7 @@ impl From<Stored> for Persisted {
     }
 }
 
-/// The state and where it lies.
+/// The agent's persistent state and the path of its file.
 #[derive(Debug)]
 pub struct StateFile {
     path: PathBuf,
@@ -115,7 +115,7 @@ pub struct StateFile {
 }
 
 impl StateFile {
-    /// Reads it; a tablet without one begins with nothing promised, and answers for nothing yet.
+    /// Reads the state file. Without one, the tablet starts with no promises and no acknowledged transactions.
     pub fn open(data_dir: &Path) -> Result<Self, StateError> {
         let path = data_dir.join(STATE_FILE);
         let damaged = |reason: String| StateError::Damaged {
@@ -144,13 +144,12 @@ impl StateFile {
         })
     }
 
-    /// What stands in it.
     pub fn state(&self) -> &Persisted {
         &self.state
     }
 
-    /// Changes it; on disk when this returns. Where it fails, nothing has changed as far as anybody acts on it: a late write may
-    /// still put on disk what was never told as promised, until the next one.
+    /// Applies the record and syncs the file before returning. On failure the state in memory is unchanged, although a
+    /// timed-out write may still put the unreported change on disk until the next write.
     pub async fn persist(&mut self, record: &Record) -> Result<(), StateError> {
         let mut next = self.state.clone();
         next.apply(record);
@@ -176,7 +175,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_persisted_is_read_again() {
+    async fn persisted_records_survive_reopening_the_state_file() {
         let directory = tempfile::tempdir().unwrap();
         let mut file = StateFile::open(directory.path()).unwrap();
         let (boot_id, uuid) = ("b", Some("u"));

@@ -55,36 +55,36 @@ pub mod users;
 mod work;
 mod writes;
 
-/// Between two observations while nothing happens.
+/// The interval between observations while nothing is happening.
 const OBSERVE_PERIOD: Duration = Duration::from_millis(100);
-/// Between two observations while something is awaited here that only looking shows, and others wait for it.
+/// The interval between observations while others wait for a local change that only polling can detect.
 const OBSERVE_PERIOD_AWAITING: Duration = Duration::from_millis(10);
-/// Between two observations while something is under way elsewhere. Looks take from the processors what that needs.
+/// The interval between observations during a change elsewhere. Faster polling would take CPU time from it.
 const OBSERVE_PERIOD_HOT: Duration = Duration::from_millis(30);
-/// Between two looks at a mysqld that is starting: each costs an attempt to log in.
+/// The interval between observations while mysqld is starting. Each costs a login attempt.
 const OBSERVE_PERIOD_STARTING: Duration = Duration::from_millis(30);
 /// How long after a change of the desired state, or of mysqld's process, observation stays quick.
 const HOT: Duration = Duration::from_secs(3);
-/// After an action failed and nothing else is due.
+/// The pause after a failed action.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(20);
-/// What was observed is gone by for so long after an action that changed nothing of it.
+/// How long an observation may be reused after an action whose effect on it is predictable.
 const OBSERVATION_LASTS: Duration = Duration::from_millis(50);
-/// Ends of work that wait to be noted: one runs at a time.
+/// The capacity of the channel for results of background work, which runs one at a time.
 const WORK_ENDS_MAX: usize = 4;
 
-/// What others see of the supervisor.
+/// The channels through which other tasks use the supervisor.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub installs: mpsc::Sender<Install>,
-    /// Why mysqld's accounts cannot be made. Empty: they can.
+    /// Why mysqld's accounts cannot be created. Empty if there is no problem.
     pub account_problem: watch::Receiver<String>,
 }
 
 /// A piece of work and how it ended.
 type WorkEnd = (Work, Result<(), String>);
 
-/// The loop's own things.
+/// The state of the supervisor's loop.
 pub struct Supervisor {
     tablet: Tablet,
     host: Host,
@@ -92,29 +92,29 @@ pub struct Supervisor {
     memory: Memory,
     desired: Option<Desired>,
     order: SavedDesired,
-    /// What an earlier life followed last; gone on with until a coordinator says what is desired.
+    /// The desired state saved by the agent's previous run, used until a coordinator sends one.
     recalled: Option<Desired>,
     arrivals: watch::Receiver<Option<Arrival>>,
     reports: watch::Sender<Option<Arc<Outgoing>>>,
     installs: mpsc::Receiver<Install>,
     work_ends: (mpsc::Sender<WorkEnd>, mpsc::Receiver<WorkEnd>),
     work: Option<JoinHandle<()>>,
-    /// The newest push; one before it has nobody to tell.
+    /// The task of the latest `Work::Push`. It replaces an earlier one, whose result nobody needs.
     push: Option<JoinHandle<()>>,
-    /// A row that a coordinator waits for.
+    /// The task of `Work::Confirm`, which writes a row that a coordinator is waiting for.
     confirm: Option<JoinHandle<()>>,
     started: Instant,
     hot_until: Instant,
-    /// What the next look would find, and when the last one was.
+    /// The predicted result of the next observation, and the time of the last real one.
     foreseen: Option<(Observed, Instant)>,
     starved: Starved,
-    /// The last refusal and the last blocking that were logged, so that each is logged once.
+    /// The last logged reasons for a refusal and for being blocked, so that each is logged once.
     logged: (Option<String>, Option<String>),
     metrics: SupervisorMetrics,
 }
 
 impl Supervisor {
-    /// Puts the parts together; `arrivals` are the desired states as they come in.
+    /// Creates the supervisor and its handle. `arrivals` delivers the desired states.
     pub fn new(
         tablet: Tablet,
         host: Host,
@@ -158,7 +158,7 @@ impl Supervisor {
         )
     }
 
-    /// Works until cancelled. mysqld goes on.
+    /// Runs until cancelled. mysqld keeps running afterwards.
     pub async fn run(mut self, cancel: CancellationToken) {
         self.recall();
         loop {
@@ -176,12 +176,12 @@ impl Supervisor {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Observe, decide, act or wait.
+    /// One iteration of the loop: observes, decides, and then acts or waits.
     async fn round(&mut self) {
         let is_ordered = self.take_arrival().await;
         self.take_install().await;
         let has_worked = self.take_work_ends();
-        // What work has done since it was seen must not be done again.
+        // Discard the prediction if background work has finished since, or that work would be started again.
         let foreseen = self.foreseen.take().filter(|(_, seen)| {
             !has_worked && seen.elapsed() < OBSERVATION_LASTS && !self.host.guard_has_spoken()
         });
@@ -189,14 +189,14 @@ impl Supervisor {
             let step = self.next_step(&observed, self.now_ms());
             (observed, seen, step)
         });
-        // Whoever gave an order that leaves nothing to do waits for the word that it is so.
+        // If a new desired state needs no action, observe and report anyway: the coordinator awaits confirmation.
         let known = known.filter(|(.., step)| step.action.is_some() || !is_ordered);
         let (observed, seen, step) = match known {
             Some(known) => known,
             None => {
                 let (observed, seen) = (self.look().await, Instant::now());
                 let step = self.next_step(&observed, self.now_ms());
-                // What is claimed is what was seen after all that it is claimed of.
+                // Report only a real observation, made after all the actions that the report covers.
                 self.publish(&observed, &step);
                 (observed, seen, step)
             }
@@ -232,7 +232,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes up what an earlier life followed, if it is what that life followed last.
+    /// Loads the desired state that the previous run saved, unless the state file shows that it is out of date.
     fn recall(&mut self) {
         let Some(kept) = self.order.load() else {
             return;
@@ -255,7 +255,7 @@ impl Supervisor {
         self.recalled = Some(desired);
     }
 
-    /// Keeps what is followed; what it leads to is decided at the next start.
+    /// Saves the current desired state on disk. How to use it is decided at the next start.
     async fn keep_order(&self) -> Result<(), String> {
         let cluster = self.state.state().cluster_id.clone();
         let (Some(cluster), Some(desired)) = (cluster, self.desired.clone()) else {
@@ -279,7 +279,7 @@ impl Supervisor {
         }
     }
 
-    /// Looks at the newest desired state; an older or foreign one is refused and said so. Whether one is followed from now on.
+    /// Takes the newest desired state; returns whether it was accepted. A stale or foreign one is logged and refused.
     async fn take_arrival(&mut self) -> bool {
         if !self.arrivals.has_changed().unwrap_or(false) {
             return false;
@@ -375,7 +375,7 @@ impl Supervisor {
             .send_replace(Some(Arc::new(Outgoing { report, hot })));
     }
 
-    /// Carries out one action within its limit. A newer epoch interrupts what may be interrupted; reports go on.
+    /// Runs one action with its timeout, while reports continue. A newer epoch cancels an interruptible action.
     async fn act(&mut self, action: Action, mut observed: Observed, seen: Instant) {
         let promised = self.state.state().promised;
         let started = Instant::now();
@@ -476,11 +476,11 @@ impl Supervisor {
         }
     }
 
-    /// Until there is something to look at. Whether the next step is known without a look: the end of an epoch's first row opens, and what an
-    /// order begins with depends on nothing that has changed since the last look.
+    /// Waits for the next event or observation. Returns true if the last observation is enough for the next step: after
+    /// an epoch's first row is written, or when a desired state arrives.
     async fn wait(&mut self, is_blocked: bool) -> bool {
         let is_hot = Instant::now() < self.hot_until;
-        // The end of work is told without a look.
+        // Background work reports its own end, so it needs no fast polling.
         let awaits = self.is_awaited() || is_blocked && self.memory.work.is_none();
         let period = match self.host.is_answering() {
             false => OBSERVE_PERIOD_STARTING,
@@ -506,12 +506,13 @@ impl Supervisor {
         false
     }
 
-    /// Statements that reach a primary before their router hears of the hold are to end by themselves: a look gives them time.
+    /// Whether the goal is a demotion. Then every action is followed by an observation, which gives in-flight
+    /// statements time to finish.
     fn demotes(&self) -> bool {
         matches!(self.goal(), Some(Goal::Demote { .. }))
     }
 
-    /// Whether writers wait for what a look may find.
+    /// Whether writers are waiting for something that the next observation may find.
     fn is_awaited(&self) -> bool {
         match self.goal() {
             Some(Goal::Replica { candidacy, .. }) => *candidacy != Candidacy::None,
@@ -544,7 +545,7 @@ impl Supervisor {
         self.memory.work = None;
     }
 
-    /// Whether any work has ended.
+    /// Records the results of finished background work, and returns whether there were any.
     fn take_work_ends(&mut self) -> bool {
         let mut has_ended = false;
         while let Ok((work, outcome)) = self.work_ends.1.try_recv() {
@@ -576,12 +577,11 @@ fn end_task(task: Option<JoinHandle<()>>) {
     }
 }
 
-/// Whether mysqld's process runs, by the last word of its guard.
+/// Whether mysqld's process is running, according to the guard's latest status.
 pub(crate) fn is_up(process: &Process) -> bool {
     matches!(process, Process::Up)
 }
 
-/// How long ago that was.
 fn elapsed_ms(since: std::time::Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }

@@ -27,14 +27,14 @@ mod replay;
 mod work;
 mod workflow;
 
-/// Of a job and the mysqld that it starts: the tablet and the router get the processors first.
+/// The nice value of a job and the mysqld that it starts, so that the tablet and the router get the CPU first.
 const NICE: i32 = 10;
-/// A copy that is cancelled ends its session at the donor, which would else wait for minutes.
+/// The time that a cancelled clone gets to close its session on the donor, which would otherwise wait for minutes.
 const FAREWELL: Duration = Duration::from_millis(300);
-/// When memory runs out, the kernel ends a task before the tablet's mysqld.
+/// The OOM score that makes the kernel kill a task before the tablet's mysqld.
 const OOM_SCORE: &str = "800";
 
-/// `is_background`: no writer waits for it, so it gets a low priority.
+/// Runs one task. With `is_background`, no writer waits for it, so it gets a low priority.
 pub fn run(config: Config, is_background: bool) -> anyhow::Result<()> {
     as_child(config, is_background, serve)
 }
@@ -48,7 +48,7 @@ fn as_child(
     is_background: bool,
     work: impl AsyncFnOnce(Config, UnixStream) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    // None of these is needed for the task to be right, and a container may forbid them.
+    // Errors are ignored: the task works without these settings, and a container may forbid them.
     let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE);
     let _ = fs::write("/proc/self/comm", "vt-agent-task");
     if is_background {
@@ -67,7 +67,7 @@ fn as_child(
         passwords::follow(&config).await;
         work(config, UnixStream::from_std(line)?).await
     });
-    // A thread may hang in a folder that does not answer.
+    // Do not wait for threads, because one may hang on an unresponsive file system.
     runtime.shutdown_background();
     outcome
 }
@@ -117,7 +117,7 @@ async fn serve(config: Config, mut line: UnixStream) -> anyhow::Result<()> {
         }
     }
     running.abort();
-    // Not by a timer: the thread that drives timers may hang in a folder.
+    // Not a tokio timer: the thread that drives timers may hang on an unresponsive file system.
     thread::sleep(FAREWELL);
     Ok(())
 }

@@ -39,13 +39,13 @@ mod usage;
 pub mod workflows;
 
 const PERIOD: Duration = Duration::from_millis(200);
-/// An archiver whose epoch is over goes on so long: what it has received may be nowhere else.
+/// How long an archiver keeps running after its epoch has ended, because it may hold data that exists nowhere else.
 const LINGER: Duration = Duration::from_secs(3);
 const INSTALL_RETRY: Duration = Duration::from_secs(5);
-/// The order by which the archive goes on while no coordinator answers.
+/// The file with the last task order, with which archiving continues while no coordinator answers.
 const KEPT_FILE: &str = "last-tasks";
 
-/// Work that ends when this is dropped, and what it said last.
+/// A running task and its latest report. Dropping it aborts the task.
 struct Running<T> {
     said: watch::Receiver<T>,
     _work: AbortOnDropHandle<()>,
@@ -68,7 +68,7 @@ impl<T: Clone> Running<T> {
     }
 }
 
-/// The loop's own things.
+/// The state of the task loop.
 pub struct Runner {
     line: TaskLine,
     reports: watch::Receiver<Option<Arc<Outgoing>>>,
@@ -79,7 +79,7 @@ pub struct Runner {
     jobs: BTreeMap<JobId, Running<JobReport>>,
     archiver: Option<(Tasks, Running<ArchiveReport>)>,
     archiver_wanted: Instant,
-    /// Jobs may have left files behind.
+    /// Whether jobs may have left files behind.
     is_littered: bool,
 }
 
@@ -114,7 +114,7 @@ impl Runner {
         }
     }
 
-    /// Works until cancelled; the child processes end with it.
+    /// Runs until cancelled, which also stops the child processes.
     pub async fn run(mut self, cancel: CancellationToken) {
         cancel.run_until_cancelled(self.follow_orders()).await;
     }
@@ -158,7 +158,7 @@ impl Runner {
                         short_of_space: purging.said(),
                     })
                 }));
-            // Not during a change of primary, which waits for the same disk.
+            // Do not save the order during a change of primary, which needs the same disk.
             let is_calm = desired.tasks.as_ref().is_none_or(|it| it.reign.is_some());
             if desired.tasks != before
                 && is_calm
@@ -169,7 +169,7 @@ impl Runner {
         }
     }
 
-    /// Jobs are run only by an order that a coordinator gave in this life.
+    /// Starts and stops tasks. Jobs run only if the order came from a coordinator, not from the saved file.
     async fn follow(&mut self, tasks: Option<&Tasks>, is_live: bool) {
         let archived = tasks.and_then(|it| it.archived.clone());
         self.purger
@@ -264,7 +264,7 @@ impl Runner {
                 .map_err(|it| it.kind())
             {
                 Ok(()) | Err(std::io::ErrorKind::NotFound) => {}
-                // A process that was just ended may still write there.
+                // A process that was just stopped may still be writing to the directory.
                 Err(std::io::ErrorKind::DirectoryNotEmpty) => self.is_littered = true,
                 Err(error) => {
                     tracing::warn!(dir = %dir.display(), %error, "the files of a job cannot be removed")
@@ -274,7 +274,7 @@ impl Runner {
     }
 }
 
-/// Asks the supervisor until it succeeds: a replica set that is restored waits for each of its tablets.
+/// Asks the supervisor to install restored data, retrying until it succeeds: the restore waits for every tablet.
 async fn install(
     installs: mpsc::Sender<Install>,
     layout: Layout,
@@ -283,7 +283,7 @@ async fn install(
 ) {
     loop {
         let (outcome, answer) = oneshot::channel();
-        // A supervisor that has ended drops the request, and with it the answer.
+        // If the supervisor has stopped, the request is dropped, which closes the reply channel.
         let _ = installs
             .send(Install {
                 staged: Staged::new(&layout, &job.id.name),

@@ -26,14 +26,14 @@ pub mod router_link;
 pub mod routing;
 pub mod saved_desired;
 
-/// What this agent's lines to the coordinators have in common.
+/// The settings and state that all of this agent's connections to the coordinators share.
 #[derive(Clone, Default)]
 pub struct Connections {
     /// In the order in which this agent tries them.
     pub coordinators: Vec<Endpoint>,
     /// None: plaintext.
     pub tls: Option<Live>,
-    /// The cluster that it belongs to; empty before the first contact.
+    /// The id of the agent's cluster; empty before the first contact with a coordinator.
     pub cluster_id: watch::Sender<String>,
     /// Whether a leader listens.
     pub connected: watch::Sender<bool>,
@@ -53,7 +53,7 @@ impl Connections {
         }
     }
 
-    /// The router may have heard of a newer group than its tablet.
+    /// Adopts the tablet's cluster id, unless the router already knows that of a newer coordinator group.
     pub fn learn_cluster_id(&self, of_tablet: &str) {
         if !of_tablet.is_empty() && kinship(&self.cluster_id.borrow(), of_tablet) != Kinship::Newer
         {
@@ -79,8 +79,8 @@ pub trait RequestHandler: Send + Sync {
     ) -> BoxFuture<'static, Option<SessionAnswer>>;
 }
 
-/// Compares a cluster that a coordinator speaks for with the one that is known, and keeps the newest group of it. At the first contact
-/// nothing is known.
+/// Compares a coordinator's cluster id with the known one, and stores it if it is a newer group of the same cluster. At
+/// the first contact, any id is accepted.
 fn learn(known: &watch::Sender<String>, theirs: &str) -> Kinship {
     let mut relation = Kinship::Same;
     known.send_if_modified(|ours| {
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_group_of_ones_own_cluster_is_followed() {
+    fn only_a_newer_group_of_the_same_cluster_replaces_the_known_cluster_id() {
         let known = watch::Sender::new(String::new());
         for (theirs, relation, after) in [
             ("a-1", Kinship::Newer, "a-1"),

@@ -171,14 +171,14 @@ fn add_events(state: &mut State) {
     state.next_event = EVENTS + 1;
 }
 
-/// What a member does before it takes its first tick.
+/// Runs and times the steps of a member's startup, up to its first tick.
 fn start(data_dir: &Path) -> Result<()> {
     let (began, before) = (Instant::now(), memory_kib("VmRSS:")?);
     let mut storage = DiskStorage::open(data_dir, 1)?;
     let opened = began.elapsed();
     let mut stored = storage.load()?;
     let loaded = began.elapsed();
-    // Entries of nothing but bytes are no commands: they stay uncommitted, as a real tail is until a leader is heard.
+    // The dummy entries are not valid commands, so they stay uncommitted, like a real log tail until a leader is heard.
     stored.hard_state.commit = INDEX;
     let config = MemberConfig {
         cluster_id: "bench-1".to_owned(),

@@ -18,12 +18,12 @@ use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 const ENTRY_BYTES: usize = 300;
 const BATCHES: &[u64] = &[1, 16, 128];
-/// Entries after which the log is cut, as a member does it.
+/// The log is compacted after this many entries, as in a real member.
 const SNAPSHOT_EVERY_ENTRIES: u64 = 50_000;
 const TURNS: u32 = 4;
 const SECONDS: f64 = 4.0;
 
-/// What takes batches to the disk.
+/// A way of writing batches to disk, which the benchmark measures.
 trait Store {
     fn name(&self) -> &'static str;
     fn persist(&mut self, batch: &Batch) -> Result<()>;
@@ -42,7 +42,7 @@ impl Store for Ours {
     }
 }
 
-/// The floor: the same bytes, appended to one file.
+/// The baseline: appends the same bytes to one file.
 struct Append(File);
 
 impl Store for Append {
@@ -132,7 +132,7 @@ fn take_turn(store: &mut dyn Store, size: u64, turn: Duration, into: &mut Figure
     Ok(())
 }
 
-/// The next entries, and now and then what cuts the log.
+/// Builds the next batch of entries. At intervals, the batch also compacts the log.
 fn next_batch(after: u64, size: u64) -> Batch {
     let entry = |index| RaftEntry {
         index,
@@ -193,7 +193,7 @@ fn cpu_used() -> io::Result<Duration> {
     Ok(seconds(usage.user_time()) + seconds(usage.system_time()))
 }
 
-/// As the kernel counts what this process sent to block devices.
+/// The bytes that this process has sent to block devices, as counted by the kernel.
 fn bytes_written() -> Result<u64> {
     let text = fs::read_to_string("/proc/self/io")?;
     let line = text

@@ -63,15 +63,15 @@ mod write;
 use leadership::Leadership;
 use streams::Streams;
 
-/// What is larger is a mistake or an attack.
+/// The size limit of an admin request. A larger one is a mistake or an attack.
 const ADMIN_BYTES_MAX: usize = 2 << 20;
-/// For the services that take a vschema. There is room above its limit, so that the refusal can name that.
+/// The size limit of requests with a vschema. It exceeds the vschema limit, so that the error can name that limit.
 const VSCHEMA_BYTES_MAX: usize = 2 * vt_vschema::limits::BYTES_MAX;
-/// A report carries GTID sets, which may be long texts on old clusters.
+/// The size limit of a report. Its GTID sets may be long on old clusters.
 const REPORT_BYTES_MAX: usize = 4 << 20;
-/// The rows of one router's sessions, of which it sends a bounded number.
+/// The size limit of a router's list of sessions, which has a bounded number of rows.
 const SESSIONS_BYTES_MAX: usize = 4 << 20;
-/// A router asks with two short texts.
+/// The size limit of a router's watch request, which has only two short strings.
 const WATCH_BYTES_MAX: usize = 4 << 10;
 
 /// Serves the three streams that an agent opens: `agent`, `routing` and `router_link`.
@@ -138,19 +138,19 @@ pub fn routes(
     )
 }
 
-/// Only the leader has heard the agents, so only it serves them and the routers.
+/// Fails unless this member is the leader. Only the leader has agents' reports, so only it serves agents and routers.
 fn require_leader(status: &NodeStatus) -> Result<(), Status> {
     if status.is_leader {
         return Ok(());
     }
     let leader = status.leader_address.clone();
-    // A member that was elected and has not applied everything yet names itself; it will serve in a moment.
+    // A newly elected member that is still applying its log names itself as leader. It will serve in a moment.
     let itself = status.leader_id == Some(status.id);
     Err(error::not_leader(leader.filter(|_| !itself)))
 }
 
-/// A caller that belongs to another cluster must not act on this one's words. Empty: it does not know yet. One that knows the group
-/// before is told of this one, and one that knows a newer group does not go back.
+/// Refuses a caller from another cluster. `given` is empty if the caller has no cluster id yet. A caller that knows an
+/// earlier group of this cluster is accepted; one that knows a newer group is refused.
 fn require_cluster(status: &NodeStatus, given: &str) -> Result<(), Status> {
     if given.is_empty() || given == status.cluster_id {
         return Ok(());

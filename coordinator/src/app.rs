@@ -46,13 +46,13 @@ use crate::{
     stores::{self, Stores},
 };
 
-/// How a connection whose other end vanished is noticed.
+/// The keepalive interval, which detects connections to vanished peers.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// Streams on one connection; an agent needs two, an operator's tool a few.
+/// The stream limit of one connection. An agent needs two, an operator's tool a few.
 const STREAMS_PER_CONNECTION_MAX: u32 = 256;
-/// The headers of one request; a certificate's name and a few words of metadata.
+/// The header size limit of one request: enough for a certificate's name and a little metadata.
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Connections to metrics and the status page: Prometheus, a load balancer and some people.
+/// The connection limit of the HTTP port: enough for Prometheus, a load balancer and some people.
 const HTTP_CONNECTIONS_MAX: usize = 256;
 /// How long open streams and requests may delay the stop.
 const DRAIN: Duration = Duration::from_millis(500);
@@ -71,7 +71,7 @@ pub struct App {
 }
 
 impl App {
-    /// Takes ports and data directory. A port that is taken leaves the directory untouched.
+    /// Binds the ports, then opens the data directory. If a port is in use, the directory is not touched.
     pub async fn start(config: Config) -> anyhow::Result<Self> {
         let listener = bind(config.listen, "listen").await?;
         let http_listener = bind(config.http_listen, "http_listen").await?;
@@ -120,7 +120,7 @@ impl App {
         let identity = self.storage.identity();
         let me = introduction(&self.config, &identity.directory_id);
         let group = watch::Sender::new(identity.cluster_id.clone());
-        // Servers stop after the node: handing leadership over needs them.
+        // The servers stop after the node, because transferring leadership needs them.
         let stop_servers = CancellationToken::new();
         let raft = RaftTransport {
             me: me.clone(),
@@ -153,7 +153,7 @@ impl App {
         let routes = api::routes(&self.handle, restores, stores, routers, &stop_servers)?;
         let routes =
             console.add_services(routes.add_service(raft.service()).add_service(certificates));
-        // A member without a group has no list yet, and must be reachable to get one.
+        // A member without a group has no revocation list yet, and must be reachable to get one.
         let stored_list = revoked.filter(|_| group.borrow().is_some());
         let grpc = serve_grpc(self.incoming, routes, stored_list, stop_servers.clone());
         let grpc = spawn(grpc);
@@ -186,25 +186,25 @@ impl App {
     }
 }
 
-/// What a node is made of.
+/// Everything needed to start the node.
 struct Beginning {
     me: Introduction,
-    /// This member as the only one of a group.
+    /// This member's record, for when it starts a group of one.
     alone: Coordinator,
-    /// Backups that it is to begin with.
+    /// Requests to restore this member from a topology backup.
     wanted: mpsc::Receiver<Wanted>,
     dialer: Dialer,
     storage: DiskStorage,
     channels: NodeChannels,
-    /// Where the messages of other members come in.
+    /// The queue for messages from other members.
     inbox: mpsc::Sender<MemberMessage>,
     metrics: Arc<Metrics>,
-    /// Who wants to know that a restore is on disk.
+    /// The caller to notify when a restore is on disk.
     answer: Option<oneshot::Sender<Result<u64, String>>>,
 }
 
 impl Beginning {
-    /// Finds out which group this is, if the data directory does not say it, and takes part in it until `stop`.
+    /// Discovers the group, unless the data directory names it, and runs the node until `stop`.
     async fn run(
         mut self,
         group: watch::Sender<Option<String>>,
@@ -233,14 +233,14 @@ impl Beginning {
         let index = found.first.as_ref().map_or(0, |state| state.applied);
         let node = spawn_blocking(move || self.load(found)).await??;
         if let Some(answer) = answer {
-            // Who asked may have gone.
+            // The caller may have disconnected.
             let _ = answer.send(Ok(index));
         }
         group.send_replace(Some(cluster_id));
         node.run(stop).await
     }
 
-    /// What this member begins with out of a backup; nothing, with an answer that says why, if it does not.
+    /// The initial state from a topology backup. If that is refused, sends the caller the reason and returns None.
     fn restored(&mut self, wanted: Wanted) -> Option<FoundGroup> {
         let state = restore::from_backup(wanted.state, self.alone.clone(), &self.me.cluster);
         match state {
@@ -266,7 +266,8 @@ impl Beginning {
 
     fn load(mut self, found: FoundGroup) -> anyhow::Result<Node> {
         if let Some(state) = &found.first {
-            // Before the directory is bound: after a crash in between, the snapshot names the cluster.
+            // The snapshot is stored before the directory is bound to the cluster: after a crash in between, it
+            // supplies the id.
             let stored = Stored::bootstrap(
                 state.coordinators.keys().copied().collect(),
                 state.applied,
@@ -289,21 +290,21 @@ impl Beginning {
     }
 }
 
-/// A task that ends with its owner.
+/// A task that is aborted when its handle is dropped.
 type Part = AbortOnDropHandle<anyhow::Result<()>>;
 
 fn spawn(part: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Part {
     AbortOnDropHandle::new(tokio::spawn(part))
 }
 
-/// The servers.
+/// The tasks of the gRPC and HTTP servers.
 struct Parts {
     grpc: Part,
     http: Part,
 }
 
 impl Parts {
-    /// One of them ended before it was told to.
+    /// Returns an error as soon as one of the servers ends unexpectedly.
     async fn ended(&mut self) -> anyhow::Result<()> {
         let (name, outcome) = tokio::select! {
             outcome = &mut self.grpc => ("gRPC", outcome),
@@ -319,7 +320,7 @@ impl Parts {
             if part.is_finished() {
                 continue;
             }
-            // Whoever takes longer is cut off.
+            // Requests that take longer are aborted.
             drop(timeout(DRAIN, part).await);
         }
     }
@@ -331,8 +332,8 @@ async fn bind(address: SocketAddr, key: &str) -> anyhow::Result<TcpListener> {
     })
 }
 
-/// Lets connections in: with certificates, or in plaintext where the configuration says so. Metrics and the status page are
-/// public to whoever reaches the port, so there only the server shows a certificate, and none on loopback.
+/// Starts accepting connections, with TLS or, if configured, in plaintext. Metrics and the status page are public, so
+/// the HTTP port needs no client certificate, and uses no TLS on loopback.
 async fn open_doors(
     config: &Config,
     listener: TcpListener,
@@ -368,7 +369,7 @@ async fn serve_grpc(
     stored_list: Option<Revoked>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    // Otherwise a revoked certificate would be accepted for a moment after each restart.
+    // Waits for the revocation list, or a revoked certificate would be accepted for a moment after each restart.
     if let Some(revoked) = stored_list {
         stop.run_until_cancelled(revoked.known()).await;
     }

@@ -7,7 +7,7 @@ use vt_tls::{files::TlsFiles, listen::Limits};
 
 mod security;
 
-/// Members that may be named: those of a group while one of five is being replaced, and one more.
+/// The most members in a configuration: five, one more during a replacement, and one spare.
 const MEMBERS_MAX: usize = 7;
 
 /// How logs are written.
@@ -18,28 +18,28 @@ pub enum LogFormat {
     Json,
 }
 
-/// Everything that a coordinator is told.
+/// The configuration of a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     pub cluster: String,
     pub member_id: u64,
     pub data_dir: PathBuf,
-    /// gRPC: admin, agents, routers, raft.
+    /// The gRPC address for the admin API, agents, routers and Raft.
     pub listen: SocketAddr,
-    /// Metrics, health and the status page.
+    /// The HTTP address for metrics, health checks and the status page.
     pub http_listen: SocketAddr,
     /// Where each member serves gRPC, as host:port.
     pub members: BTreeMap<u64, String>,
     /// None: everything is plaintext, on loopback.
     pub tls: Option<TlsFiles>,
-    /// Who may connect how often.
+    /// The limits on incoming connections.
     pub limits: Limits,
     pub log_format: LogFormat,
     /// Which log lines are written, as in `info` or `info,vt_coordinator=debug`.
     pub log_filter: String,
 }
 
-/// A file that cannot be used, with all its mistakes.
+/// An invalid configuration file, with all its errors.
 #[derive(Debug, thiserror::Error)]
 pub struct ConfigError {
     path: PathBuf,
@@ -70,7 +70,7 @@ impl Config {
         Self::parse(&text).map_err(|mistakes| failed(mistakes.iter().map(located).collect()))
     }
 
-    /// Checks the text of a file; all mistakes or a configuration.
+    /// Parses and validates the text of a file. Returns the configuration, or all errors.
     pub fn parse(text: &str) -> Result<Self, Vec<String>> {
         let table = text
             .parse::<Table>()
@@ -181,7 +181,7 @@ fn check_member_address(text: &str) -> Result<(), String> {
     Err(format!("'{text}' is not host:port"))
 }
 
-/// One section of the file. Keys that were not asked for are mistakes.
+/// One section of the file. Keys that are never read are reported as unknown.
 struct Section {
     name: String,
     table: Table,
@@ -299,7 +299,7 @@ impl Section {
         members
     }
 
-    /// All mistakes; what was not asked for is one.
+    /// Returns all errors, including one for each key that was never read.
     fn finish(mut self) -> Vec<String> {
         let unknown: Vec<String> = self.table.keys().cloned().collect();
         for key in unknown {
@@ -327,7 +327,7 @@ plaintext = true
 "#;
 
     #[test]
-    fn a_good_file_is_read() {
+    fn a_valid_configuration_is_parsed() {
         let config = Config::parse(GOOD).unwrap();
         assert_eq!(config.members.len(), 3);
         assert_eq!(config.log_filter, "info");
@@ -336,7 +336,7 @@ plaintext = true
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn configuration_errors_name_the_key_and_the_problem() {
         let cases = [
             ("cluster = \"demo\"", "", "cluster: it is missing"),
             ("\"demo\"", "\"De mo\"", "cluster: use 1 to 32"),
@@ -381,7 +381,7 @@ plaintext = true
     }
 
     #[test]
-    fn insecurity_is_named() {
+    fn insecure_settings_are_refused() {
         let cases = [
             ("plaintext = true", "", "tls: set certificate, key and ca"),
             (

@@ -43,10 +43,10 @@ mod view;
 
 use view::{View, Visitor, field};
 
-/// How long a page waits for the leader, and for its turn.
+/// How long a page request may wait for the leader, and behind other page requests.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 const FORM_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pages are made in the loop that decides failovers, which gets so long for itself after each.
+/// The pause after each page. Pages are rendered in the loop that decides failovers, which needs time for its own work.
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Console {
@@ -71,7 +71,7 @@ impl Console {
             .add_service(PagesServer::from_arc(self.clone()))
     }
 
-    /// The leader's answer. Without a leader, this member shows what it knows.
+    /// Gets a page from the leader. Without a leader, this member renders it from its own state.
     async fn answer(&self, request: PageRequest) -> Result<PageResponse, Status> {
         let status = self.api.node.status().borrow().clone();
         if let Some(leader) = status
@@ -79,7 +79,7 @@ impl Console {
             .filter(|_| status.leader_id != Some(status.id))
         {
             let passed = async {
-                // One connection at a time: the leader limits those of an address, and raft needs its own.
+                // One connection at a time: the leader limits connections per address, and Raft needs its own.
                 let _turn = self.turn.lock().await;
                 let mut client = PagesClient::new(self.dialer.dial(&leader).await.ok()?);
                 client.get_page(request.clone()).await.ok()
@@ -117,7 +117,7 @@ impl Console {
             .map_or(Visitor::Unknown, Visitor::Holder)
     }
 
-    /// What runs at the routers, for the pages that show it.
+    /// The routers' statements and sessions, for the pages that show them.
     async fn activity(&self, visitor: &Visitor, request: &PageRequest) -> ActivityView {
         let (mut view, path) = (ActivityView::default(), request.path.as_str());
         if path == "/" {
@@ -132,7 +132,7 @@ impl Console {
                 view = self.api.get_activity(asked).await?.into_inner();
                 Ok(())
             };
-            // The frame of the page tells a stranger to sign in, and says that nobody leads.
+            // Errors are ignored: the page layout asks a visitor to sign in, and shows when there is no leader.
             if let Ok(peer) = act::peer(visitor, request) {
                 drop(on_behalf(peer, "vitrail.v1.OnCall/GetActivity", "console", call).await);
             }
@@ -143,7 +143,7 @@ impl Console {
         }
     }
 
-    /// For the page of a keyspace.
+    /// The table sizes for a keyspace's page. Empty for other pages.
     async fn sizes(&self, visitor: &Visitor, request: &PageRequest) -> Sizes {
         match request.path.strip_prefix("/keyspace/").map(str::parse) {
             Some(Ok(name)) if *visitor != Visitor::Unknown => {
@@ -184,7 +184,7 @@ impl Console {
         let page = self.api.node.read(false, move |core, status| {
             pages::render(&View {
                 sight: ClusterView { core, status },
-                // Of this moment, so that the findings and the tables have the same figures.
+                // The findings are computed now, so that they agree with the figures in the tables.
                 found: &api.findings(ClusterView { core, status }, !visitor.sees_all()),
                 sizes: &sizes,
                 history: &api.monitor.history(),

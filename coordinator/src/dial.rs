@@ -8,12 +8,12 @@ use vt_tls::{
     live::Live,
 };
 
-/// A member that does not accept a connection within this time is tried again by whoever wants it.
+/// The timeout for connecting to a member. Retrying is up to the caller.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How a connection to a host that vanished is noticed.
+/// The keepalive interval, which detects connections to vanished hosts.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// How this member reaches the others: with its certificate, or in plaintext where it has none.
+/// Opens connections to other members: with this member's certificate, or in plaintext if it has none.
 #[derive(Clone, Default)]
 pub struct Dialer {
     tls: Option<Live>,

@@ -30,16 +30,16 @@ pub use vt_coordinator_core::consensus::joining::is_of;
 pub const FIRST_INDEX: u64 = 1;
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two rounds of questions: the others may just be starting.
+/// The pause between two rounds of discovery. The other members may still be starting.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The group of this member, as it was found.
+/// The group that this member has discovered.
 #[derive(Debug)]
 pub struct FoundGroup {
     pub cluster_id: String,
-    /// What it begins with; None: a leader brings it.
+    /// The initial state. None if a leader will send it.
     pub first: Option<State>,
-    /// Where the members are.
+    /// The members' addresses, by id.
     pub contacts: BTreeMap<u64, String>,
 }
 
@@ -53,7 +53,7 @@ pub fn introduction(config: &Config, directory_id: &str) -> Introduction {
     }
 }
 
-/// Asks until it is clear to which group this member belongs. Says in the log what it waits for.
+/// Queries the other members until this member's group is known, and logs what it is waiting for.
 pub async fn find(me: &Introduction, dialer: &Dialer) -> anyhow::Result<FoundGroup> {
     let mut told = String::new();
     loop {
@@ -106,7 +106,7 @@ fn follow(
     }
 }
 
-/// What every other member of the configuration says, and where leaders are said to be.
+/// Queries all other configured members. Returns their answers, and the leader addresses that they name.
 async fn ask_all(
     me: &Introduction,
     dialer: &Dialer,
@@ -173,7 +173,7 @@ async fn join(
     Err(why)
 }
 
-/// What this member answers to those who ask who it is.
+/// This member's response to a discovery request.
 pub fn answer_to_wire(
     me: &Introduction,
     group: Option<Group>,

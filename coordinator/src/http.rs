@@ -25,11 +25,11 @@ use crate::{
     node::Handle,
 };
 
-/// Anybody may scrape, and the topology is read in the loop that decides failovers.
+/// How long topology metrics are cached. Anybody may scrape, and reading them runs in the loop that decides failovers.
 const OBSERVED_AGO_MAX: Duration = Duration::from_secs(2);
 const OBSERVE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// What the pages are made of.
+/// The shared state of the HTTP handlers.
 #[derive(Clone)]
 pub struct Page {
     console: Arc<Console>,
@@ -68,14 +68,14 @@ pub async fn serve(listener: Incoming, page: Page, stop: CancellationToken) -> a
 }
 
 async fn metrics_text(State(page): State<Page>) -> impl IntoResponse {
-    // Held until the text is made, because the series are replaced in place.
+    // The lock is held until the text is rendered, because the series are replaced in place.
     let mut observed = page.observed.lock().await;
     if observed.is_none_or(|it| it.elapsed() >= OBSERVED_AGO_MAX) {
         let metrics = page.metrics.clone();
         let observe = page.handle.read(false, move |core, status| {
             metrics.topology.observe(ClusterView { core, status });
         });
-        // The other metrics matter most when the loop does not answer.
+        // A timeout is ignored: the other metrics matter most when the loop does not respond.
         drop(timeout(OBSERVE_TIME_MAX, observe).await);
         *observed = Some(Instant::now());
     }
@@ -83,7 +83,7 @@ async fn metrics_text(State(page): State<Page>) -> impl IntoResponse {
     (content_type, page.metrics.text())
 }
 
-/// Alive: the node's loop answers. A full disk is said and is no reason to end the process.
+/// Liveness: OK if the node's loop responds. A full disk is mentioned, but is no reason to restart the process.
 async fn health(State(page): State<Page>) -> impl IntoResponse {
     let space = *page.handle.space().borrow();
     match page.handle.read(false, |_, _| ()).await {
@@ -93,7 +93,7 @@ async fn health(State(page): State<Page>) -> impl IntoResponse {
     }
 }
 
-/// Ready: knows a leader, has applied what it knows to be committed, and its disk takes more.
+/// Readiness: OK if a leader is known, all committed entries are applied, and the disk has space.
 async fn readiness(State(page): State<Page>) -> impl IntoResponse {
     let status = page.handle.status().borrow().clone();
     let refuse = |why: String| (StatusCode::SERVICE_UNAVAILABLE, why);

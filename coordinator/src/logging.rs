@@ -9,10 +9,10 @@ use vt_proto::log_tail::LogTail;
 
 use crate::config::{Config, LogFormat};
 
-/// What was logged last.
+/// The most recent log lines.
 pub static TAIL: LogTail = LogTail::new();
 
-/// Starts logging for the whole process; once.
+/// Sets up logging for the whole process. Call it only once.
 pub fn start(config: &Config) -> anyhow::Result<()> {
     let filter: EnvFilter = config
         .log_filter
@@ -29,12 +29,12 @@ pub fn start(config: &Config) -> anyhow::Result<()> {
     started.map_err(|error| anyhow::anyhow!("logging cannot be started: {error}"))
 }
 
-/// Takes the raft library's lines, which it writes through slog.
+/// A slog logger that forwards the Raft library's lines to `tracing`.
 pub fn raft_logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }
 
-/// One step quieter than the library thinks: who leads is told by the node in our own words.
+/// Forwards slog to `tracing`. Info and debug lines drop one level, because the node logs leader changes itself.
 struct ToTracing;
 
 impl Drain for ToTracing {

@@ -23,10 +23,10 @@ pub use backups::BackupMetrics;
 pub use failover::FailoverMetrics;
 pub use topology::TopologyMetrics;
 
-/// What Prometheus must be told about the text.
+/// The content type of the metrics text.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Everything that is counted or measured.
+/// All metrics of one coordinator.
 pub struct Metrics {
     registry: Registry,
     pub leader: Gauge,
@@ -50,12 +50,12 @@ pub struct Metrics {
     pub failover: FailoverMetrics,
     pub backups: BackupMetrics,
     pub topology: TopologyMetrics,
-    /// By id and severity; only the leader has them.
+    /// The number of findings by id and severity. Only the leader exports it.
     pub findings: Family<[(&'static str, &'static str); 2], Gauge>,
     pub tls: TlsMetrics,
 }
 
-/// What the thread that writes says.
+/// The metrics of the storage thread.
 pub struct DiskMetrics {
     pub persist_seconds: Histogram,
     pub batches_per_flush: Histogram,
@@ -182,7 +182,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// All of them as Prometheus reads them.
+    /// Renders all metrics as text for Prometheus.
     pub fn text(&self) -> String {
         let mut text = String::new();
         // Writing to a string does not fail; an empty page would show it.

@@ -25,18 +25,18 @@ use targets::Targets;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The findings of one look.
+/// The findings at one moment, with the time at which each first appeared.
 #[derive(Default)]
 pub struct CurrentFindings {
     pub findings: Vec<Finding>,
     since_ms: BTreeMap<(FindingId, RecordKey), u64>,
     at_ms: u64,
-    /// The last look at which this member knew a leader.
+    /// The last time at which this member was seen to know a leader.
     had_leader_at_ms: Option<u64>,
 }
 
 impl CurrentFindings {
-    /// The look after this one.
+    /// The next set of findings. Those that persist keep their start time.
     #[must_use]
     pub fn followed_by(&self, findings: Vec<Finding>, status: &NodeStatus) -> Self {
         let at_ms = status.now.monotonic_ms;
@@ -53,7 +53,7 @@ impl CurrentFindings {
         }
     }
 
-    /// The same findings in other words.
+    /// A copy with `reword` applied to each finding.
     #[must_use]
     pub fn reworded(&self, reword: impl Fn(&Finding) -> Finding) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl CurrentFindings {
         }
     }
 
-    /// None if this member has known no leader since it started.
+    /// The time since this member last knew a leader. None if it has known none since it started.
     pub fn without_leader_ms(&self) -> Option<u64> {
         Some(self.at_ms.saturating_sub(self.had_leader_at_ms?))
     }
@@ -76,7 +76,7 @@ impl CurrentFindings {
 
 pub struct Monitor {
     pub stores: Arc<Stores>,
-    /// This member's certificate and CAs. None: plaintext.
+    /// This member's certificate and CAs. None without TLS.
     pub tls: Option<Live>,
     last: Mutex<Arc<CurrentFindings>>,
     hosts: Mutex<Hosts>,
@@ -116,7 +116,7 @@ impl Monitor {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks now. A member that does not lead hears no agent, and finds nothing.
+    /// Computes the findings now. A follower gets no reports from agents, so it has none.
     pub fn look(&self, sight: ClusterView<'_>) -> Arc<CurrentFindings> {
         let remaining_ms = |tls: &Live| {
             u64::try_from(tls.current().remaining_s())

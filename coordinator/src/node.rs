@@ -48,27 +48,27 @@ use disk::{Disk, DiskEvent, Written};
 use handle::{Request, Waiting};
 use published::Published;
 
-/// Messages and requests taken in before the loop turns to what follows from them: one flush for all of them.
+/// The most messages and requests that the loop takes before it processes them. They share one flush.
 const TAKEN_AT_ONCE_MAX: usize = 512;
-/// No more are taken in after this time. A tick that comes late is taken for a machine that stood still.
+/// The time limit for taking messages and requests, because a late tick counts as a stall of the machine.
 const TAKING_AT_ONCE_MAX: Duration = Duration::from_millis(TICK_MS);
 
-/// Who this member is.
+/// The identity and addresses of this member.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     pub cluster_id: String,
     pub member_id: u64,
-    /// Names its data directory.
+    /// The id of this member's data directory.
     pub directory_id: String,
     /// Where this member serves gRPC.
     pub address: String,
-    /// Where members serve gRPC, until this one has records of them.
+    /// The gRPC addresses of the members, used until the topology has their records.
     pub contacts: BTreeMap<u64, String>,
-    /// Different in each life.
+    /// The random seed, which differs at each start.
     pub seed: u64,
 }
 
-/// The state of the loop.
+/// The state of the coordinator's main loop.
 pub struct Node {
     member: Member,
     disk: Disk,
@@ -82,7 +82,7 @@ pub struct Node {
     status: watch::Sender<NodeStatus>,
     space: watch::Sender<Space>,
     metrics: Arc<Metrics>,
-    /// Where this member stands, for the readers of one turn; None until one of them looks.
+    /// This member's status, cached for the readers of one loop iteration. None until the first read.
     seen: Option<NodeStatus>,
     last_tick_ms: u64,
     was_leader: bool,
@@ -100,8 +100,7 @@ enum Wake {
 }
 
 impl Node {
-    /// Loads what was stored and takes up where it ended; a member that stored nothing is brought everything by a leader.
-    /// Blocks.
+    /// Loads the stored state and resumes from it. A member with nothing stored gets everything from a leader. Blocks.
     pub fn load(
         config: NodeConfig,
         mut storage: Box<dyn Storage>,
@@ -252,7 +251,7 @@ impl Node {
                 deadline_ms,
                 waiter,
             } => {
-                // The caller's deadline has passed, or it went away: nobody would learn what came of it.
+                // The caller has timed out or disconnected, so nobody would receive the outcome.
                 if waiter.is_closed() {
                     return;
                 }
@@ -318,7 +317,7 @@ impl Node {
         Ok(())
     }
 
-    /// Does everything that follows from what was taken in.
+    /// Advances the member after new input, and carries out its outputs.
     fn advance(&mut self, now: Now) -> anyhow::Result<()> {
         let before = self.member.counts();
         let outputs = self.member.advance(now)?;
@@ -387,7 +386,7 @@ impl Node {
             Output::Withdraw => self.published.withdraw(),
             Output::Decided { index, events } => {
                 log_events(index, &events);
-                // Counted where it was decided, so that the members' numbers can be added.
+                // Only the leader counts decisions, so that the metrics of all members can be summed.
                 if self.member.leads() {
                     self.metrics.failover.decided(&events);
                 }
@@ -438,7 +437,7 @@ impl Node {
     }
 }
 
-/// Every decision with its evidence, once per member.
+/// Logs each audit event with its evidence. Every member logs it once.
 fn log_events(index: u64, events: &[AuditEvent]) {
     for event in events {
         info!(

@@ -10,10 +10,10 @@ compile_error!("vt-coordinator must catch panics of sled: build it with panic = 
 
 /// The thread on which we call sled.
 pub(crate) const SLED_THREAD: &str = "sled";
-/// What sled calls its own threads begins with this.
+/// The name prefix of sled's own threads.
 const SLED_THREADS: &str = "sled-io-";
 
-/// From now on every panic that is not sled's says what happened and aborts the process, in whatever thread or task it is.
+/// Installs a panic hook that prints the panic and aborts the process, in every thread and task except sled's.
 pub fn end_at_panics() {
     let say = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -42,7 +42,7 @@ mod tests {
 
     use super::*;
 
-    /// In which thread the process that a test starts is to panic.
+    /// The environment variable that tells a test's child process in which thread to panic.
     const WHERE: &str = "VT_TEST_PANICS_IN";
 
     #[test]

@@ -22,16 +22,16 @@ use crate::{
     node::{Handle, NodeStatus},
 };
 
-/// How long routers are kept by a member that hears no leader: longer than most elections take.
+/// How long a member without a leader keeps serving routers: longer than most elections take.
 const LOST_AFTER: Duration = Duration::from_secs(3);
-/// Between two attempts to reach the leader.
+/// The pause between two attempts to reach the leader.
 const PAUSE: Duration = Duration::from_millis(100);
-/// An answer to the opening of the watch.
+/// The timeout for opening the watch at the leader.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The whole state of the largest topology that is planned for, with room.
+/// The message size limit: a full snapshot of the largest supported topology, plus a margin.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// The relay of one member.
+/// Relays the leader's routing updates to this member's routers.
 pub struct Relay {
     node: Handle,
     lost: watch::Sender<bool>,
@@ -39,7 +39,6 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Of this node.
     pub fn new(node: Handle, dialer: Dialer) -> Self {
         let lost = node.say_lost();
         Self { node, lost, dialer }
@@ -54,7 +53,7 @@ impl Relay {
         let mut status = self.node.status();
         loop {
             let without = Instant::now() + LOST_AFTER;
-            // In time, or late: then routers were told.
+            // Retries until a leader is reached. After `LOST_AFTER`, routers are sent to other members.
             while let Err(why) = self.hear(&mut status, without).await {
                 debug!(%why, "cannot receive routing updates from the leader");
                 if Instant::now() >= without && !self.lost.send_replace(true) {
@@ -65,14 +64,14 @@ impl Relay {
         }
     }
 
-    /// Hears a leader, this member or another. Fails if none was found; its end is no failure.
+    /// Follows the current leader, which may be this member, until that ends. Fails only if no leader is reached.
     async fn hear(
         &self,
         status: &mut watch::Receiver<NodeStatus>,
         without: Instant,
     ) -> Result<(), Status> {
         let known = |status: &NodeStatus| status.is_leader || leader(status).is_some();
-        // Late: as long as a pause, so that whoever waits notices a leader soon.
+        // Past the deadline it still waits for one `PAUSE`, so that a new leader is noticed soon.
         let until = without.max(Instant::now() + PAUSE);
         let found = timeout_at(until, async {
             let found = status.wait_for(known).await;
@@ -80,13 +79,13 @@ impl Relay {
         });
         let found = match found.await {
             Ok(Ok(found)) => found,
-            // The node has ended, and this ends with it.
+            // The node has stopped, and this task is about to be cancelled.
             Ok(Err(_)) => std::future::pending().await,
             Err(_) => return Err(Status::unavailable("there is no leader")),
         };
         if found.is_leader {
             self.lost.send_replace(false);
-            // Its end, or the end of the node.
+            // Waits until this member loses leadership or the node stops.
             drop(status.wait_for(|status| !status.is_leader).await);
             return Ok(());
         }
@@ -145,7 +144,7 @@ impl Relay {
             match read_update(message, current.as_deref()) {
                 Ok(update) => self.node.relay(update).await,
                 Err(error) => {
-                    // Asked anew, from the version that is known then.
+                    // The watch is then reopened from the last known version.
                     warn!(%error, "a routing update from the leader is invalid");
                     return Status::data_loss(error.to_string());
                 }

@@ -28,25 +28,25 @@ use crate::{
     storage::{DiskStorage, Storage as _},
 };
 
-/// Restores that may wait for a member: it takes one, and then none any more.
+/// The capacity of the queue of restore requests. A member accepts only one restore.
 const WANTED_MAX: usize = 1;
 
-/// Somebody wants a member that is in no group to begin one with this topology.
+/// A request that a member without a group start a new group with this topology.
 pub struct Wanted {
     pub state: State,
-    /// Answered with the log index at which the group goes on, or why it does not begin.
+    /// Receives the log index at which the new group starts, or the reason for a refusal.
     pub answer: oneshot::Sender<Result<u64, String>>,
 }
 
-/// Where wishes are left. Closed as soon as the member is in a group.
+/// The sender for restore requests. It is closed as soon as the member is in a group.
 pub type Restores = mpsc::Sender<Wanted>;
 
-/// Where they are left, and where they are taken.
+/// Creates the channel for restore requests.
 pub fn wishes() -> (Restores, mpsc::Receiver<Wanted>) {
     mpsc::channel(WANTED_MAX)
 }
 
-/// This member as the only one of a group.
+/// This member's record, for when it starts a group of one.
 pub fn alone(config: &Config, directory_id: &str) -> Coordinator {
     Coordinator {
         id: config.member_id,
@@ -57,7 +57,7 @@ pub fn alone(config: &Config, directory_id: &str) -> Coordinator {
     }
 }
 
-/// What this member begins with out of a backup, or why not.
+/// The initial state of a new group from a topology backup, or the reason for a refusal.
 pub fn from_backup(old: State, me: Coordinator, cluster: &str) -> Result<State, String> {
     if !is_of(&old.cluster_id, cluster) {
         return Err(format!(
@@ -69,7 +69,7 @@ pub fn from_backup(old: State, me: Coordinator, cluster: &str) -> Result<State, 
     restored.map_err(|error| error.to_string())
 }
 
-/// Lets this member, which does not run and has an empty data directory, begin with a backup.
+/// Restores a topology backup into the empty data directory of a stopped member.
 pub fn restore(config: &Config, backup: &Path) -> anyhow::Result<()> {
     let bytes = fs::read(backup).with_context(|| format!("cannot read {}", backup.display()))?;
     let read = Backup::from_bytes(&bytes).with_context(|| backup.display().to_string())?;

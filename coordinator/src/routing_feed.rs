@@ -15,25 +15,25 @@ use vt_proto::{
     wire::{self, routing_update::Update},
 };
 
-/// Changes that are kept for those who are a little behind: some minutes while little happens.
+/// How many deltas are kept for lagging subscribers. That covers some minutes in a quiet cluster.
 const DELTAS_MAX: usize = 1_024;
-/// And their bytes; who is further behind is served better by the whole state.
+/// The size limit of the kept deltas. A subscriber that is further behind is better served by a full snapshot.
 const DELTA_BYTES_MAX: usize = 4 << 20;
-/// Changes up to this size are always sent in place of the whole state.
+/// Deltas up to this size are always sent instead of encoding a new full snapshot.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// One message, and where its receiver is then.
+/// One update, and the version that its receiver has afterwards.
 #[derive(Clone, Debug)]
 pub struct FeedMessage {
     pub to: RoutingVersion,
     pub update: wire::RoutingUpdate,
 }
 
-/// The newest state and the changes before it.
+/// The newest routing snapshot and the deltas that led to it.
 #[derive(Default)]
 pub struct RoutingFeed {
     inner: Mutex<Inner>,
-    /// The whole state, encoded; taken longer than `inner`, by those who read.
+    /// The encoded full snapshot. Readers hold this lock longer than `inner`.
     full: Mutex<Option<Full>>,
     changed: watch::Sender<Option<RoutingVersion>>,
 }
@@ -43,7 +43,7 @@ struct Inner {
     current: Option<Arc<RoutingSnapshot>>,
     window: VecDeque<EncodedDelta>,
     window_bytes: usize,
-    /// What leads to the newest version from another that many are at.
+    /// A cached, merged delta to the newest version, from an older one that many subscribers have.
     merged: Option<EncodedDelta>,
 }
 
@@ -94,17 +94,17 @@ impl Full {
 }
 
 impl RoutingFeed {
-    /// The newest state.
+    /// The newest routing snapshot.
     pub fn current(&self) -> Option<Arc<RoutingSnapshot>> {
         self.lock().current.clone()
     }
 
-    /// Its version, now and whenever it changes.
+    /// Watches the version of the newest snapshot.
     pub fn versions(&self) -> watch::Receiver<Option<RoutingVersion>> {
         self.changed.subscribe()
     }
 
-    /// Takes news over, unless they are older than what is known.
+    /// Stores an update, unless it is not newer than the current snapshot.
     pub fn take(&self, update: RoutingUpdate) {
         let RoutingUpdate { snapshot, delta } = update;
         let version = snapshot.version;
@@ -113,7 +113,7 @@ impl RoutingFeed {
             if snapshot.version <= current.version {
                 return;
             }
-            // The news of a new leader need not lead on from what was heard here.
+            // A new leader's delta may not start at the version that this member has.
             let delta = delta.filter(|delta| delta.from == current.version);
             let delta =
                 delta.unwrap_or_else(|| Arc::new(RoutingDelta::between(current, &snapshot)));
@@ -124,7 +124,7 @@ impl RoutingFeed {
         self.changed.send_replace(Some(version));
     }
 
-    /// What leads on from a version: the changes since, or the whole state. None where there is nothing newer.
+    /// The update for a subscriber at version `after`: a delta or a full snapshot. None if nothing is newer.
     pub fn next(&self, after: Option<RoutingVersion>) -> Option<FeedMessage> {
         let current = {
             let mut inner = self.lock();
@@ -142,8 +142,8 @@ impl RoutingFeed {
         Some(self.whole(&current, after).piece())
     }
 
-    /// The whole state as it was encoded last, if the few changes since are at hand; else encoded now. Whoever has heard more of another
-    /// member takes nothing older, and could not take the changes since that either.
+    /// The full snapshot: the cached one if the deltas since then are small, or else encoded now. The cached one must
+    /// be newer than `after`, since a subscriber that got further at another member would reject it and its deltas.
     fn whole(&self, current: &RoutingSnapshot, after: Option<RoutingVersion>) -> Full {
         let mut full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
         let leads_on = |kept: &&Full| after.is_none_or(|after| kept.version > after);
@@ -193,7 +193,7 @@ impl Inner {
         Some(steps.map(|step| step.body.len()).sum())
     }
 
-    /// All changes since that version as one.
+    /// All deltas since version `from`, merged into one.
     fn since(&mut self, from: RoutingVersion) -> Option<EncodedDelta> {
         let position = self.position(from)?;
         if position + 1 == self.window.len() {
@@ -222,7 +222,7 @@ mod tests {
 
     use super::*;
 
-    /// The state of that revision: two replica sets change at a time, one after the other of `sets`.
+    /// The test snapshot of a revision. Two of the `sets` replica sets change at a time, in rotation.
     fn snapshot(revision: u64, sets: u64) -> Arc<RoutingSnapshot> {
         let mut names: Vec<String> = (0..sets).map(|n| format!("rs-{n}")).collect();
         names.sort();
@@ -264,7 +264,7 @@ mod tests {
         feed.take(RoutingUpdate { snapshot, delta });
     }
 
-    /// A reader that takes one piece; whether it was the whole state.
+    /// Applies the next update to `known`. Returns whether it was a full snapshot.
     fn read(feed: &RoutingFeed, known: &mut Option<RoutingSnapshot>) -> Option<bool> {
         let piece = feed.next(known.as_ref().map(|known| known.version))?;
         let (is_full, next) = match piece.update.update.unwrap() {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_at_every_distance_come_to_the_newest() {
+    fn subscribers_reach_the_newest_version_however_far_behind_they_are() {
         let sets = 50;
         let feed = RoutingFeed::default();
         assert!(feed.next(None).is_none());
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_is_bounded_in_bytes_too() {
+    fn the_delta_window_is_also_bounded_in_bytes() {
         let feed = RoutingFeed::default();
         for revision in 1..=200 {
             let snapshot = snapshot(revision * 4_000, 4_000);
@@ -334,18 +334,18 @@ mod tests {
     }
 
     #[test]
-    fn versions_never_go_back_and_a_gap_is_bridged() {
+    fn versions_never_decrease_and_a_gap_gets_a_computed_delta() {
         let feed = RoutingFeed::default();
         publish(&feed, None, 5, 10);
         publish(&feed, Some(3), 4, 10);
         assert_eq!(*feed.current().unwrap(), *snapshot(5, 10));
         let mut reader = None;
         assert_eq!(read(&feed, &mut reader), Some(true));
-        // The next leader leads on from what was never heard here.
+        // The next leader's delta starts at a version that this member never received.
         publish(&feed, Some(7), 9, 10);
         assert_eq!(read(&feed, &mut reader), Some(false));
         assert_eq!(reader.unwrap(), *snapshot(9, 10));
-        // Who knows more than this member waits until it knows as much.
+        // A subscriber that is ahead of this member gets nothing until the member has caught up.
         let ahead = RoutingVersion {
             revision: Revision(11),
             health: 0,
@@ -353,9 +353,9 @@ mod tests {
         assert!(feed.next(Some(ahead)).is_none());
     }
 
-    /// Another leader told it of what never came here; what is kept of the whole state is older than that.
+    /// The subscriber has a version from another leader that this member never saw. The cached full snapshot is older.
     #[test]
-    fn who_knows_more_than_what_is_kept_is_not_taken_back() {
+    fn a_subscriber_ahead_of_the_cached_snapshot_gets_a_newer_one() {
         let feed = RoutingFeed::default();
         publish(&feed, None, 1, 10);
         assert_eq!(read(&feed, &mut None), Some(true));
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_state_is_encoded_once_for_many() {
+    fn the_full_snapshot_is_encoded_once_for_many_subscribers() {
         let feed = RoutingFeed::default();
         publish(&feed, None, 1, 10);
         let bodies: Vec<Bytes> = (2..5)

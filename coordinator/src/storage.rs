@@ -21,44 +21,44 @@ mod damage;
 pub use directory::DiskStorage;
 pub use space::{Free, RESERVE_BYTES, Space};
 
-/// Whose a data directory is. A member never continues with that of another one.
+/// The owner of a data directory. A member never uses the directory of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub member_id: u64,
-    /// Drawn at random when the directory was made: an emptied one is not the one that voted.
+    /// A random id set when the directory is created, so that an emptied directory is not taken for the one that voted.
     pub directory_id: String,
     /// None: the member belongs to no cluster yet.
     pub cluster_id: Option<String>,
 }
 
-/// Keeps batches in order. After `persist` returned, the batch survives the end of the process and of the host.
+/// Stores batches in order. Once `persist` has returned, the batch survives a crash of the process or the host.
 ///
-/// One thing may come later: a snapshot of our own (one without `reset`) and the start of the log that comes with it. Until
-/// they are on disk, the older snapshot and all entries since are, which is the same state.
+/// The exception is a local snapshot (one without `reset`) and its new log start, which may be written later. Until
+/// then the disk has the older snapshot and all entries since, which is the same state.
 pub trait Storage: Send {
-    /// Everything that was persisted, with nothing left for later.
+    /// Finishes all deferred work, and returns everything that was persisted.
     fn load(&mut self) -> Result<Stored, StorageError>;
 
-    /// All of the batch or, after a crash, nothing of it. After [`StorageError::Full`] nothing has changed either.
+    /// Writes a batch atomically, even across a crash. After [`StorageError::Full`] nothing has changed.
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError>;
 
-    /// Returns when the disk has shown that a batch would be on it now, without changing anything.
+    /// Tests that the disk accepts a durable write, without changing anything.
     fn probe(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// A small part of what was left for later. `idle`: nothing else waits.
+    /// Does a small part of the deferred work. `idle` is true if no write is waiting.
     fn work(&mut self, idle: bool) -> Result<(), StorageError> {
         let _ = idle;
         Ok(())
     }
 
-    /// After [`StorageError::Full`], before the next try: makes sure that what is on disk is what was persisted.
+    /// Verifies that the disk has what was persisted. Called after [`StorageError::Full`], before the retry.
     fn recover(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// The space that is left, where there is an end of it.
+    /// The free space. None if it is unlimited or unknown.
     fn free(&self) -> Option<Free> {
         None
     }

@@ -39,19 +39,19 @@ mod whole_commits;
 pub use scheduler::keep;
 pub use whole_commits::{Agreement, Scope};
 
-/// Threads that wait for a folder, or compress.
+/// The most threads for blocking file I/O and compression.
 const BLOCKING_THREADS_MAX: usize = 16;
-/// So often a finding is proposed when other commits come first.
+/// How often a finding is proposed when it conflicts with other commits.
 const CONFLICTS_MAX: usize = 5;
 
-/// The way to the stores, and what was last seen in them.
+/// The leader's access to the backup stores, and the results of its last scans.
 pub struct Stores {
     node: Handle,
     stocks: Mutex<BTreeMap<ReplicaSetName, Stocktaking>>,
     catalog: Catalog,
 }
 
-/// What the records say of one replica set, for work outside the node's loop.
+/// A copy of one replica set's backup records, for work outside the node's loop.
 #[derive(Clone)]
 pub struct Ledger {
     cluster_id: String,
@@ -84,7 +84,8 @@ impl Ledger {
         }
     }
 
-    /// Opens the store and tells it what counts of the past. Returns it with the set's lineages, oldest first.
+    /// Opens the store and records there where the current lineage began and the last epoch ended. Also returns the
+    /// set's lineages, oldest first.
     async fn open(&self) -> Result<(Store, Vec<Shelf>), StoreError> {
         let store = Store::open(&config(&self.store), Some(&self.cluster_id)).await?;
         let current = self.shelf(self.policy.lineage);
@@ -102,7 +103,7 @@ impl Ledger {
     }
 }
 
-/// How a recorded store is opened.
+/// The configuration for opening the store of this record.
 pub fn config(store: &backups::Store) -> StoreConfig {
     let path = |text: &Option<String>| text.as_ref().map(PathBuf::from);
     StoreConfig {
@@ -124,7 +125,7 @@ pub fn topology_file(state: &State, time_unix_ms: u64) -> Vec<u8> {
     backup.to_bytes()
 }
 
-/// Does work on the stores' threads. It ends at the limit, and when the caller stops waiting.
+/// Runs `work` on the stores' threads. It is cancelled after `limit`, or when the caller stops waiting.
 pub async fn apart<T: Send + 'static>(
     limit: Duration,
     work: impl Future<Output = anyhow::Result<T>> + Send + 'static,
@@ -154,7 +155,7 @@ impl Stores {
         }
     }
 
-    /// What was last seen of a replica set in its store.
+    /// The result of the last scan of a replica set's store.
     pub fn stock(&self, set: &ReplicaSetName) -> Stocktaking {
         self.stocks().get(set).cloned().unwrap_or_default()
     }
@@ -163,7 +164,7 @@ impl Stores {
         self.stocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The records as the group confirms them: a deposed leader gets none, and so deletes nothing.
+    /// A linearizable read of the set's backup records. It fails on a deposed leader, which therefore deletes nothing.
     async fn ledger(&self, set: &ReplicaSetName) -> anyhow::Result<Ledger> {
         let name = set.clone();
         let look = move |core: &Core, status: &NodeStatus| {
@@ -175,7 +176,7 @@ impl Stores {
             .with_context(|| format!("replica set {set} is no longer backed up"))
     }
 
-    /// Puts a finding into the records. False where it changes nothing.
+    /// Commits a finding to the records. Returns false if it changes nothing.
     async fn note(&self, ledger: &Ledger, finding: Finding) -> anyhow::Result<bool> {
         for _ in 0..CONFLICTS_MAX {
             let (policy, finding) = (ledger.policy.clone(), finding.clone());

@@ -41,7 +41,7 @@ mod refusals;
 #[path = "api/requests.rs"]
 mod requests;
 
-/// Longer than anything here may take on a busy machine.
+/// A timeout long enough for any step on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(10);
 
@@ -157,16 +157,16 @@ async fn attach_with(channel: Channel, message: AgentMessage) -> Result<Agent, S
     })
 }
 
-/// A router: what it knows, and how it hears of more.
+/// A mock router, with its routing snapshot and its stream of updates.
 struct Router {
     known: Option<RoutingSnapshot>,
     feed: Streaming<wire::RoutingUpdate>,
-    /// Messages with the whole state, and with changes.
+    /// The numbers of full snapshots and of deltas received.
     heard: (usize, usize),
 }
 
 impl Router {
-    /// Watches as soon as the member serves.
+    /// Subscribes to routing, retrying until the member serves it.
     async fn watch(channel: Channel, known: Option<RoutingSnapshot>) -> Self {
         let request = wire::WatchRoutingRequest {
             after: known.as_ref().map(|known| known.version.into()),
@@ -193,7 +193,7 @@ impl Router {
         }
     }
 
-    /// Takes news until they say so; ends with the stream.
+    /// Applies updates until the snapshot satisfies `is_so`. Panics if the stream ends.
     async fn until(&mut self, is_so: impl Fn(&RoutingSnapshot) -> bool) -> RoutingSnapshot {
         let hear = async {
             loop {
@@ -214,7 +214,7 @@ impl Router {
     }
 }
 
-/// How a stream that brings nothing ends.
+/// Drains an agent's stream, and returns the error with which it ends.
 async fn end(mut agent: Agent) -> Status {
     loop {
         match timeout(DEADLINE, agent.desired.message()).await.unwrap() {
@@ -225,7 +225,7 @@ async fn end(mut agent: Agent) -> Status {
     }
 }
 
-/// Asks a follower until it names the leader; before it has heard of one it says that there is none.
+/// Asks a follower until it names the leader. Until it knows one, it must answer `Unavailable`.
 async fn named_leader<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> String {
     eventually("the name of the leader", async || {
         let refused = ask().await.err().unwrap();
@@ -268,7 +268,7 @@ async fn followers_name_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_report_and_learn_what_is_desired() {
+async fn agents_send_reports_and_receive_desired_states() {
     let group = Group::start().await;
     let channel = group.channel(group.leader().await).await;
     let mut agent = attach(channel.clone(), "", report("zone1-100", 3306))
@@ -372,7 +372,7 @@ async fn writes_are_applied_once_and_reach_routers() {
     let other = admin.create_keyspace(create("2")).await.unwrap_err();
     assert_eq!(other.code(), Code::AlreadyExists, "{other}");
 
-    // Whichever member is asked.
+    // Every member serves the new routing.
     for id in group.members.keys() {
         let mut router = Router::watch(group.channel(*id).await, None).await;
         let known = router
@@ -434,7 +434,7 @@ fn apply(tables: &[&str], replace: bool) -> wire::ApplyVschemaRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vschema_grows_or_is_replaced() {
+async fn applying_a_vschema_adds_tables_or_replaces_all() {
     let (_group, mut admin, _) = with_keyspace().await;
     for (tables, replace, count) in [
         (&["a", "b"][..], false, 2),
@@ -488,7 +488,7 @@ async fn a_keyspace_in_use_is_not_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
+async fn routers_get_updates_from_every_member_and_resume_at_another() {
     let group = Group::start().await;
     let mut admin = group.admin().await;
     let channel = group.channel(group.leader().await).await;
@@ -498,12 +498,12 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
     let mut create = async |name: &str| {
         let request = wire::CreateKeyspaceRequest {
             name: name.to_owned(),
-            // A refusal stands for its id.
+            // No request id, because a refusal would be repeated for every retry with the same id.
             request_id: String::new(),
             replica_set: "main".to_owned(),
             ..Default::default()
         };
-        // The replica set is there when the agent's first report is committed.
+        // The replica set exists only once the agent's first report is committed.
         eventually_ok("a keyspace", async || {
             admin.create_keyspace(request.clone()).await
         })
@@ -521,7 +521,7 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
     for router in &mut routers {
         router.until(|known| known.keyspace("two").is_some()).await;
     }
-    // All members come to one version, and so do their routers.
+    // All members and their routers converge on one version.
     let version = loop {
         let current = |(_, node): &(String, Handle)| node.feed().current().unwrap().version;
         let versions: BTreeSet<_> = group.members.values().map(current).collect();
@@ -536,7 +536,7 @@ async fn routers_of_every_member_hear_changes_and_go_on_from_where_they_were() {
         router.known = router.known.take().filter(|known| known.version == version);
     }
     create("three").await;
-    // Each goes on at another member, which knows the version that it names.
+    // Each router resumes at another member, which knows the router's version.
     let known: Vec<_> = routers.drain(..).map(|router| router.known).collect();
     for (id, known) in group.members.keys().rev().zip(known) {
         let mut router = Router::watch(group.channel(*id).await, known).await;

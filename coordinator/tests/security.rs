@@ -46,7 +46,7 @@ mod revocations;
 #[path = "security/sql_users.rs"]
 mod sql_users;
 
-/// Longer than anything here may take on a busy machine.
+/// A timeout long enough for any step on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 struct Group {
@@ -131,10 +131,10 @@ async fn dial(address: SocketAddr, files: Option<&TlsFiles>) -> Result<Channel, 
     connected.map_err(|error| error.what)
 }
 
-/// What an empty request comes to, as far as the headers of the answer say.
+/// Sends an empty request, and returns the status code in the response's headers.
 async fn call(channel: &Channel, method: &str) -> Code {
     let mut channel = channel.clone();
-    // A frame of gRPC: not compressed, no bytes.
+    // An empty, uncompressed gRPC frame.
     let body = axum::body::Body::from(vec![0; 5]);
     let request = axum::http::Request::post(format!("http://localhost/{method}"))
         .header("content-type", "application/grpc")
@@ -148,7 +148,7 @@ async fn call(channel: &Channel, method: &str) -> Code {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_call_is_for_its_roles_alone() {
+async fn each_method_is_allowed_only_for_its_roles() {
     let group = Group::start().await;
     for role in Role::ALL {
         let channel = group.channel(role, "x").await;
@@ -186,7 +186,7 @@ async fn plaintext(address: SocketAddr) -> Result<(), String> {
     answer.map(drop).map_err(|status| status.to_string())
 }
 
-/// What is logged, kept for the test.
+/// The captured log output.
 static LOG: OnceLock<Mutex<Vec<u8>>> = OnceLock::new();
 
 struct Log;
@@ -211,7 +211,7 @@ fn logged() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asked_for_what_is_written_down() {
+async fn calls_are_written_to_the_audit_log_with_their_caller() {
     let subscriber = tracing_subscriber::fmt()
         .with_ansi(false)
         .with_writer(|| Log);
@@ -282,7 +282,7 @@ async fn who_asked_for_what_is_written_down() {
     }
 }
 
-/// Too large, about nothing, by somebody who may not.
+/// Makes three refused calls: an oversized one, one for a missing keyspace, and a write by a viewer.
 async fn be_refused(group: &Group, mut admin: AdminClient<Channel>) {
     let big = wire::CreateKeyspaceRequest {
         name: "x".repeat(9 << 20),
@@ -304,11 +304,11 @@ async fn be_refused(group: &Group, mut admin: AdminClient<Channel>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_rotated_and_floods_endured_while_raft_goes_on() {
+async fn raft_is_undisturbed_by_certificate_rotation_and_connection_floods() {
     let group = Group::start().await;
     let address = group.leader().await;
     let ann = group.channel(Role::Operator, "ann").await;
-    // The followers have heard of the term too.
+    // Waits until the followers know the current term too.
     eventually("one term", async || {
         group.terms().windows(2).all(|two| two[0] == two[1])
     })
@@ -339,7 +339,7 @@ async fn certificates_are_rotated_and_floods_endured_while_raft_goes_on() {
     for id in 1..=3 {
         certify(&new, id, &group.directory, &[&new]);
     }
-    // The stream's certificate is of the CA that went.
+    // The stream ends, because its certificate is from the CA that was removed.
     let ended = timeout(DEADLINE, async {
         while let Ok(Some(_)) = watch.message().await {}
     });
@@ -349,7 +349,7 @@ async fn certificates_are_rotated_and_floods_endured_while_raft_goes_on() {
     AdminClient::new(late).get_cluster(request).await.unwrap();
 }
 
-/// Everybody gets a new CA beside the old one, then keys of the new one. An operator of the new CA comes back.
+/// Makes all members trust both CAs, then gives them certificates of the new one. Returns an operator's new files.
 async fn trust_both_then_new(group: &Group, new: &Ca) -> TlsFiles {
     let late: PathBuf = group.directory.path().join("late");
     let late = new
@@ -369,7 +369,7 @@ async fn trust_both_then_new(group: &Group, new: &Ca) -> TlsFiles {
         certify(new, id, &group.directory, &[&group.ca, new]);
     }
     let old = group.files(Role::Operator, "old");
-    // Whoever accepts the old CA alone does not accept the members any more once they have their new certificates.
+    // A client that trusts only the old CA rejects the members once they have their new certificates.
     for (member, _) in group.members.values() {
         eventually("the old certificate is refused", async || {
             dial(*member, Some(&old)).await.is_err()
@@ -380,7 +380,7 @@ async fn trust_both_then_new(group: &Group, new: &Ca) -> TlsFiles {
     late
 }
 
-/// Silent connections of one address fill its share of handshakes; who is connected does not feel them.
+/// Idle connections use up one address's handshake limit. Established connections must be unaffected.
 async fn endure_flood(group: &Group, address: SocketAddr, ann: Channel) {
     let mut flood = Vec::new();
     for _ in 0..300 {

@@ -1,7 +1,7 @@
-//! Copies the files of the manual that the programs show to where the crate can include them.
+//! Copies the manual pages that the programs display to a directory from which this crate can include them.
 //!
-//! Cargo notes an included file outside the package by its absolute path: a clone in another place would build
-//! everything again. It notes the files that a build script names by their relative paths.
+//! Cargo tracks an included file outside the package by its absolute path, so a checkout in another directory would
+//! rebuild everything. It tracks the files that a build script names by their relative paths.
 
 use std::{env, error::Error, fs, path::Path};
 

@@ -9,21 +9,21 @@ use std::{fmt, str::FromStr};
 use crate::{ids::ReplicaSetName, prepared, wire};
 
 pub const SCHEMA: &str = "vitrail";
-/// One row for each transaction that some replica set may still have prepared.
+/// The table with one row for each transaction that may still be prepared on some replica set.
 pub const DECISIONS: &str = "commit_decisions";
-/// One row. Commits lock it in shared mode, and a consistent snapshot locks it exclusively.
+/// A table with one row. Commits lock the row in shared mode, and a consistent snapshot locks it exclusively.
 pub const GATE: &str = "commit_gate";
 /// The XA format id of Vitrail's own branches: "VTR" in ASCII.
 pub const FORMAT: u64 = 0x56_54_52;
-/// The first MySQL whose prepared transactions Vitrail relies on after a crash.
+/// The oldest MySQL version whose prepared transactions Vitrail trusts to survive a crash.
 pub const MYSQL_VERSION_MIN: u32 = 80_400;
 /// After this time an agent ends a decider that has written its row and has not been told to commit.
 pub const DECISION_SECONDS_MAX: u64 = 30;
 
-/// Ends the participants of a decision whose branches write receipts. Older readers skip it, because it is no valid name.
+/// The suffix of the column `participants` if the branches write receipts. Older versions skip it as an invalid name.
 const WITH_RECEIPTS: &str = ",+receipts";
 
-/// Names one transaction in the whole cluster.
+/// The cluster-wide unique id of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitId(pub u128);
 
@@ -57,30 +57,31 @@ impl fmt::Display for CommitId {
     }
 }
 
-/// Reads the column `participants`. A row without any is a receipt, or says that its transaction is rolled back.
+/// Parses the column `participants`. A row with no participants is a receipt, or marks its transaction as rolled back.
 #[must_use]
 pub fn participants(column: &[u8]) -> Vec<ReplicaSetName> {
     let text = String::from_utf8_lossy(column);
     text.split(',').filter_map(|it| it.parse().ok()).collect()
 }
 
-/// Reads the same column: whether each of these branches is in the binary log, even one that has changed nothing else.
+/// Whether the column `participants` says that branches write receipts, which puts even a branch without other changes
+/// in the binary log.
 #[must_use]
 pub fn has_receipts(column: &[u8]) -> bool {
     column.ends_with(WITH_RECEIPTS.as_bytes())
 }
 
-/// The name of one branch. It is displayed as XA statements take it.
+/// The XA id of one branch. `Display` formats it for use in XA statements.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Xid {
     pub id: CommitId,
-    /// A replica set can join again after ROLLBACK TO SAVEPOINT, while the server still knows its earlier branch.
+    /// Distinguishes branches: a replica set can rejoin after ROLLBACK TO SAVEPOINT while its earlier branch remains.
     pub number: u32,
     pub decider: ReplicaSetName,
 }
 
 impl Xid {
-    /// It differs from the id of the decision and of the other receipts.
+    /// The id of this branch's receipt row. It differs from the ids of the decision and of the other receipts.
     fn receipt(&self) -> CommitId {
         CommitId(self.id.0 ^ (u128::from(self.number) + 1))
     }
@@ -91,14 +92,14 @@ impl Xid {
         format!("INSERT INTO {SCHEMA}.{DECISIONS} (id, participants) VALUES ('{id}', '')")
     }
 
-    /// It waits while the branch is prepared or being committed.
+    /// The locking read of this branch's receipt. It blocks while the branch is prepared or being committed.
     #[must_use]
     pub fn select_receipt(&self) -> String {
         let id = self.receipt();
         format!("SELECT 1 FROM {SCHEMA}.{DECISIONS} WHERE id = '{id}' FOR SHARE")
     }
 
-    /// `None`: the transaction is an application's.
+    /// Parses the id of a prepared transaction. Returns `None` if the transaction belongs to an application.
     #[must_use]
     pub fn of(prepared: &wire::PreparedTransaction) -> Option<Self> {
         let (id, number) = std::str::from_utf8(&prepared.global)
@@ -128,7 +129,7 @@ impl Xid {
         })
     }
 
-    /// Reads the form in the binary log: `X'61',X'62',1`.
+    /// Parses an XA id as the binary log writes it: `X'61',X'62',1`.
     #[must_use]
     pub fn of_logged(text: &[u8]) -> Option<Self> {
         let mut parts = std::str::from_utf8(text).ok()?.split(',');
@@ -158,9 +159,9 @@ impl fmt::Display for Xid {
 /// How a transaction that writes to several replica sets commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionMode {
-    /// One replica set after the other.
+    /// Commits on one replica set after the other.
     Multi,
-    /// Atomically, or not at all.
+    /// Commits atomically on all replica sets, or fails.
     TwoPhases,
 }
 
@@ -190,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_is_recognised_in_each_form_that_a_server_shows() {
+    fn an_xid_is_parsed_from_each_format_that_mysql_uses() {
         let xid = Xid {
             id: CommitId::new(1, u128::MAX),
             number: 7,

@@ -14,7 +14,7 @@ macro_rules! words {
         impl $name {
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
-            /// As it is stored and shown.
+            /// The name as it is stored and displayed.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)+
@@ -43,7 +43,8 @@ macro_rules! words {
 }
 
 words! {
-    /// What happened. A record that an operator writes directly makes `KIND.created`, `KIND.changed` or `KIND.deleted` instead.
+    /// The kind of an event. An operator's direct change of a record gives `KIND.created`, `KIND.changed` or
+    /// `KIND.deleted` instead.
     EventKind {
         AckerAdded = "acker.added",
         AckerKept = "acker.kept",
@@ -146,12 +147,13 @@ words! {
         Epoch = "epoch",
         PrimaryBefore = "primary_before",
         PrimaryAfter = "primary_after",
-        /// From the first sign of trouble that the leader saw to its decision.
+        /// The time from the first sign of trouble that the leader saw to its decision.
         DetectMs = "detect_ms",
         SwitchingMs = "switching_ms",
-        /// From the commit that revoked the epoch until enough answers had shown every acknowledged write.
+        /// The time from the commit that revoked the epoch until enough tablets had answered to cover every
+        /// acknowledged write.
         PromiseMs = "promise_ms",
-        /// From then until the candidate had applied what it had received.
+        /// The time from the end of `PromiseMs` until the candidate had applied its relay log.
         DrainMs = "drain_ms",
         RevokingMs = "revoking_ms",
         EstablishingMs = "establishing_ms",
@@ -163,7 +165,7 @@ words! {
 }
 
 words! {
-    /// What is wrong; causes stand before what follows from them. docs/findings.md has a heading for each.
+    /// The kinds of finding, with causes listed before their effects. docs/findings.md has a heading for each.
     FindingId {
         NoPrimary = "no-primary",
         WritesWait = "writes-wait",
@@ -208,11 +210,11 @@ words! {
 }
 
 words! {
-    /// Of a finding, worst first.
+    /// The severity of a finding, worst first.
     Severity {
         /// Applications are affected now.
         Severe = "severe",
-        /// Somebody is needed before the next fault.
+        /// An operator must act before the next failure.
         Warning = "warning",
         Note = "note",
     }

@@ -6,14 +6,14 @@ use sha2::{Digest, Sha256};
 
 use crate::wire;
 
-/// With the line end that transfers as text destroy.
+/// Ends in CR LF, so that a file corrupted by a text-mode transfer is detected.
 const MAGIC: &[u8; 8] = b"VTTOPO\r\n";
-/// The layout of the file.
+/// The version of the file format.
 const VERSION: u32 = 1;
 const SUM_BYTES: usize = 32;
-/// Magic, version and the header's length.
+/// The size of the magic, the version and the header length together.
 const PREFIX_BYTES: usize = 16;
-/// Far above the largest topology: what is larger is no backup of one.
+/// The size limit of a topology backup, far above the largest real topology.
 pub const BACKUP_BYTES_MAX: usize = 256 << 20;
 
 /// A copy of the topology at one log index.
@@ -23,13 +23,13 @@ pub struct Backup {
     /// The log index of the state.
     pub index: u64,
     pub time_unix_ms: u64,
-    /// The version of the coordinator that made it.
+    /// The version of the coordinator that wrote the backup.
     pub written_by: String,
-    /// In the stored form of coordinators.
+    /// The replicated state, in the coordinators' storage format.
     pub state: Vec<u8>,
 }
 
-/// Why bytes are not used as a backup.
+/// Why a file cannot be read as a topology backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     #[error("the file is not a topology backup: use a file written by `vtctl coordinator backup`")]
@@ -43,7 +43,7 @@ pub enum BackupError {
 }
 
 impl Backup {
-    /// The bytes of the file.
+    /// Encodes the backup as the contents of a file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let header = wire::BackupHeader {
             cluster_id: self.cluster_id.clone(),
@@ -66,7 +66,7 @@ impl Backup {
         bytes
     }
 
-    /// What the bytes of a file say, if all of them are as they were written.
+    /// Decodes a backup file. Fails if any byte of it is damaged.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BackupError> {
         if !bytes.starts_with(MAGIC) {
             return Err(BackupError::Foreign);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damaged_byte_and_every_missing_one_is_found() {
+    fn any_corrupt_byte_or_truncation_is_detected() {
         let good = backup().to_bytes();
         for position in 0..good.len() {
             for mask in [1, 0x80, 0xff] {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn another_format_is_named() {
+    fn an_unknown_version_or_a_foreign_file_is_rejected_with_its_own_error() {
         let mut bytes = backup().to_bytes();
         bytes[11] = 9;
         let content = bytes.len() - SUM_BYTES;

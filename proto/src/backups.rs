@@ -10,24 +10,24 @@ pub const MINUTE_MS: u64 = 60_000;
 pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// How far a backup is.
+/// The state of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupState {
-    /// It waits for a tablet, or one copies.
+    /// The backup is waiting for a tablet, or a tablet is copying the data.
     Copying,
-    /// It is stored, and waits for a test restore or is in one.
+    /// The backup is stored, and its test restore is pending or running.
     Verifying,
-    /// It is stored, and no test restore could be made.
+    /// The backup is stored, but no test restore could be run.
     Stored,
     Verified,
-    /// It is stored and cannot be restored.
+    /// The backup is stored, but cannot be restored.
     Damaged,
-    /// No copy was made.
+    /// Copying the data failed, so there is no backup.
     Failed,
     Deleting,
 }
 
-/// What a restore makes.
+/// The kind of target that a restore writes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RestoreKind {
     /// A new keyspace beside the live one.
@@ -36,12 +36,12 @@ pub enum RestoreKind {
     ReplicaSet,
 }
 
-/// How far a restore is.
+/// The state of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RestoreState {
-    /// Nothing that serves has been touched yet.
+    /// The restore is running, and has not changed any live data yet.
     Running,
-    /// Tablets start on the restored data.
+    /// Tablets are starting on the restored data.
     Installing,
     Done,
     Failed,
@@ -53,15 +53,15 @@ pub struct Store {
     pub name: StoreName,
     pub url: String,
     pub credentials_file: Option<String>,
-    /// Without one nothing is encrypted.
+    /// The file with the encryption key. Without one, the store is not encrypted.
     pub key_file: Option<String>,
     pub key_id: Option<String>,
 }
 
-/// What an operator wants for the backups of one replica set.
+/// The operator's backup settings for one replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRules {
-    /// Between two scheduled backups; without it backups are made on request only.
+    /// The interval between scheduled backups. `None` means that backups are made only on request.
     pub every_ms: Option<u64>,
     /// Shifts the schedule from midnight UTC.
     pub at_ms: u64,
@@ -69,20 +69,20 @@ pub struct BackupRules {
     pub keep_ms: u64,
     pub keep_weekly: u32,
     pub keep_monthly: u32,
-    /// Every moment of so long a past stays reachable.
+    /// The point-in-time recovery window: any moment within this period can be restored.
     pub log_ms: u64,
     /// A slower restore raises an alarm.
     pub restore_ms_max: Option<u64>,
 }
 
-/// Where a lineage left the one before it.
+/// The parent of a lineage, and the GTID set at which the lineage branched from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub lineage: u64,
     pub gtid: GtidSet,
 }
 
-/// The backups of one replica set. Every change of the set's backups and restores writes this record too.
+/// The backup settings and state of one replica set. Any change to its backups and restores also rewrites this record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupPolicy {
     pub set: ReplicaSetName,
@@ -90,22 +90,22 @@ pub struct BackupPolicy {
     pub rules: BackupRules,
     /// When the rules were changed last.
     pub since_ms: u64,
-    /// 0, or the epoch with which the set went on after a restore or an accepted loss.
+    /// The current lineage: 0, or the epoch in which the replica set resumed after a restore or an accepted data loss.
     pub lineage: u64,
     pub origin: Option<Origin>,
     pub archiver: Option<TabletAlias>,
-    /// What the store had at `archived_ms`: tablets may purge these transactions.
+    /// The transactions that the store had at `archived_ms`. Tablets may purge them from their binary logs.
     pub archived: GtidSet,
     pub archived_ms: u64,
     /// The newest gap of the archive for which a backup was started.
     pub gap: GtidSet,
-    /// The leader deletes unused objects until then, and no copy may begin.
+    /// Until this time the leader is deleting unused objects, and no backup may start.
     pub collecting_until_ms: u64,
-    /// An operator has accepted a loss: the first open epoch from this one on begins a lineage. Zero: none is due.
+    /// Set when an operator accepts data loss, else zero. The first open epoch from this one on starts a new lineage.
     pub forks_at: Epoch,
 }
 
-/// What a base copy holds, and what it cost.
+/// The contents of a base backup, and the cost of making it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopyFacts {
     pub tablet: String,
@@ -118,19 +118,19 @@ pub struct CopyFacts {
     pub bytes_stored: u64,
 }
 
-/// What a mysqld found in restored data.
+/// The GTID set, table count and row count that a mysqld found in restored data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreFacts {
     pub gtid: GtidSet,
     pub tables: u64,
     pub rows: u64,
-    /// Until the data could be used; without the checks.
+    /// The time until the restored data was usable, excluding the checks.
     pub took_ms: u64,
     /// The checksums of the tables were compared with a live tablet's.
     pub compared: bool,
 }
 
-/// One base copy of a replica set.
+/// One base backup of a replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub set: ReplicaSetName,
@@ -141,9 +141,9 @@ pub struct Backup {
     pub changed_ms: u64,
     pub asked_tablet: Option<TabletAlias>,
     pub allow_primary: bool,
-    /// The tablet that copies or verifies now.
+    /// The tablet that is currently copying or verifying this backup.
     pub worker: Option<TabletAlias>,
-    /// Grows with each worker, so that the report of an earlier one does not count.
+    /// Incremented for each new worker, so that reports from an earlier worker are ignored.
     pub attempt: u32,
     pub failed_on: Vec<TabletAlias>,
     pub copy: Option<CopyFacts>,
@@ -153,13 +153,13 @@ pub struct Backup {
     pub error: Option<String>,
 }
 
-/// An exact position, and the base copy from which it is reached.
+/// The GTID position to restore to, and the base backup to start from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePoint {
     pub lineage: u64,
     pub backup: String,
     pub gtid: GtidSet,
-    /// False: the copy alone, which has at least `gtid`.
+    /// Whether the binary log archive is applied. If not, only the base backup is restored; it has at least `gtid`.
     pub with_log: bool,
 }
 
@@ -168,7 +168,7 @@ pub struct RestorePoint {
 pub struct SideCopy {
     pub keyspace: KeyspaceName,
     pub into: KeyspaceName,
-    /// Empty: all.
+    /// The tables to restore. Empty means all.
     pub tables: Vec<String>,
 }
 
@@ -181,11 +181,11 @@ pub struct Restore {
     pub state: RestoreState,
     pub point: RestorePoint,
     pub side: Option<SideCopy>,
-    /// Tablets that have data may set them aside.
+    /// Whether tablets that already have data may move it aside.
     pub replace: bool,
     pub workers: Vec<TabletAlias>,
     pub attempt: u32,
-    /// Of the replica set, when the workers were told.
+    /// The replica set's epoch when the workers were assigned.
     pub epoch: Epoch,
     pub asked_ms: u64,
     pub changed_ms: u64,
@@ -209,7 +209,7 @@ impl Default for BackupRules {
 }
 
 impl BackupPolicy {
-    /// For a replica set that has never been backed up.
+    /// Creates the policy of a replica set that has never been backed up.
     pub fn new(set: ReplicaSetName, store: StoreName, rules: BackupRules, now_ms: u64) -> Self {
         Self {
             set,
@@ -227,12 +227,13 @@ impl BackupPolicy {
         }
     }
 
-    /// Whether a set in this epoch may lack acknowledged writes of the lineage, so that nothing of it belongs there.
+    /// Whether the replica set may lack acknowledged writes of this lineage in `epoch`, so that its data belongs to a
+    /// new lineage.
     pub fn is_left_by(&self, epoch: Epoch) -> bool {
         self.forks_at != Epoch::ZERO && epoch >= self.forks_at
     }
 
-    /// The same rules for a new lineage, which has no archive yet.
+    /// Returns a policy with the same rules for a new lineage, which has no archive yet.
     #[must_use]
     pub fn forked(&self, epoch: Epoch, origin: Origin, now_ms: u64) -> Self {
         Self {
@@ -250,7 +251,7 @@ impl BackupPolicy {
 }
 
 impl Backup {
-    /// A backup that waits for a tablet.
+    /// Creates a backup that has been requested and is waiting for a tablet.
     pub fn asked(set: ReplicaSetName, id: String, lineage: u64, now_ms: u64) -> Self {
         Self {
             set,
@@ -272,12 +273,12 @@ impl Backup {
         }
     }
 
-    /// Whether a tablet works on it, or is to.
+    /// Whether the backup is being copied or verified, or is waiting for that.
     pub fn is_under_way(&self) -> bool {
         matches!(self.state, BackupState::Copying | BackupState::Verifying)
     }
 
-    /// Whether a restore may begin with it.
+    /// Whether a restore may start from this backup.
     pub fn is_usable(&self) -> bool {
         matches!(
             self.state,
@@ -285,12 +286,12 @@ impl Backup {
         )
     }
 
-    /// Whether it is usable and has passed a test restore.
+    /// Whether the backup is usable and has passed a test restore.
     pub fn is_proven(&self) -> bool {
         self.is_usable() && self.verified_ms.is_some()
     }
 
-    /// The moment whose data it holds.
+    /// The point in time of the backup's data.
     pub fn time_ms(&self) -> u64 {
         self.copy.as_ref().map_or(self.asked_ms, |copy| copy.end_ms)
     }

@@ -5,19 +5,19 @@ use std::{fmt, str::CharIndices, str::FromStr};
 
 use crate::ids::NameError;
 
-/// Longest subject as it is stored: real ones are far shorter, and one log entry must stay small.
+/// The maximum length of a stored subject. Real ones are far shorter, and a Raft log entry must stay small.
 pub const SUBJECT_BYTES_MAX: usize = 1_024;
 
-/// What a user must show.
+/// The client certificate that a user must present.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certificate {
-    /// One that was signed by the CA that routers have for clients, whoever holds it.
+    /// Any certificate signed by the routers' client CA, whatever its subject.
     Any,
-    /// The same, and of this very subject.
+    /// A certificate signed by the routers' client CA, with exactly this subject.
     Of(Subject),
 }
 
-/// `any`, or the subject, which always has a `=`.
+/// Prints `any` or the subject. A subject always contains `=`, so the two cannot be confused.
 impl fmt::Display for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -38,16 +38,16 @@ impl FromStr for Certificate {
     }
 }
 
-/// Whom a certificate is for: the whole subject, since a common name alone may be given by several departments of one CA. Written as
-/// RFC 4514 has it, always in one spelling, so that equal subjects are equal texts.
+/// A certificate's full subject, because several departments under one CA may issue the same common name. It is stored
+/// in a canonical RFC 4514 form, so equal subjects are equal strings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject(String);
 
-/// What stands on one level of a subject: OIDs and their values, nearly always one.
+/// One level (RDN) of a subject: pairs of OID and value, nearly always just one.
 pub type Level = Vec<(String, String)>;
 
 impl Subject {
-    /// From its levels in the order of the certificate, which begins with the widest.
+    /// Builds a subject from its levels in certificate order, which starts with the most general one.
     pub fn new(levels: Vec<Level>) -> Self {
         Self::spelled(levels.into_iter().rev())
     }
@@ -58,7 +58,7 @@ impl Subject {
                 .iter()
                 .map(|(oid, value)| format!("{}={}", word(oid), escaped(value)))
                 .collect();
-            // They are a set.
+            // The attributes of one level are unordered, so sort them for a canonical form.
             attributes.sort();
             attributes.join("+")
         };
@@ -89,7 +89,7 @@ impl FromStr for Subject {
     }
 }
 
-/// The words for OIDs, as `openssl` writes them. What is stored is read by this table: it may grow, and nothing may leave it.
+/// The short names of OIDs, as `openssl` writes them. Stored subjects are parsed with them, so never remove an entry.
 const WORDS: [(&str, &str); 14] = [
     ("CN", "2.5.4.3"),
     ("SN", "2.5.4.4"),
@@ -112,7 +112,7 @@ fn word(oid: &str) -> &str {
     known.map_or(oid, |(word, _)| word)
 }
 
-/// The OID that a word or its own digits name.
+/// Resolves a short name such as `CN`, or a dotted number, to an OID.
 fn oid(name: &str) -> Option<&str> {
     let known = WORDS
         .iter()
@@ -129,7 +129,7 @@ fn oid(name: &str) -> Option<&str> {
 const FORM: &str = "write it as in CN=app,O=Shop, the way `openssl x509 -noout -subject -nameopt RFC2253 -in FILE` shows it";
 const ESCAPES: &str = "a backslash must be followed by one of , + \" \\ < > ; # =, a space, or two hexadecimal digits";
 
-/// The levels in the order of the text.
+/// Parses a subject into its levels, in the order of the text.
 fn read(text: &str) -> Result<Vec<Level>, &'static str> {
     let (mut levels, mut level, mut rest) = (Vec::new(), Level::new(), text);
     loop {
@@ -147,10 +147,10 @@ fn read(text: &str) -> Result<Vec<Level>, &'static str> {
     }
 }
 
-/// The value at the start of the text, by what it ends, and what follows.
+/// Parses the value at the start of `text`. Returns the value, the separator that ends it, and the remaining text.
 fn read_value(text: &str) -> Result<(String, Option<char>, &str), &'static str> {
     let (mut value, mut end, mut rest) = (Vec::new(), None, "");
-    // Blanks behind it do not belong to it, unless they are escaped.
+    // Trailing spaces are not part of the value, unless they are escaped.
     let mut length = 0;
     let mut characters = text.char_indices();
     while let Some((index, character)) = characters.next() {
@@ -175,7 +175,7 @@ fn read_value(text: &str) -> Result<(String, Option<char>, &str), &'static str> 
     Ok((value, end, rest))
 }
 
-/// The byte that stands behind a backslash.
+/// Decodes the escape sequence after a backslash.
 fn unescape(characters: &mut CharIndices<'_>) -> Result<u8, &'static str> {
     let mut next = || characters.next().map(|(_, character)| character);
     let first = next().ok_or(ESCAPES)?;
@@ -189,7 +189,7 @@ fn unescape(characters: &mut CharIndices<'_>) -> Result<u8, &'static str> {
     u8::try_from(high << 4 | low).map_err(|_| ESCAPES)
 }
 
-/// Whoever made a certificate chose its words, and they go into logs: control characters are escaped too.
+/// Escapes a value. Control characters are escaped too, because subjects are untrusted and appear in logs.
 fn escaped(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     for (index, character) in value.char_indices() {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_has_one_spelling() {
+    fn subjects_are_normalized_to_one_spelling() {
         for (given, spelled) in [
             ("any", "any"),
             ("CN=app", "CN=app"),
@@ -229,7 +229,7 @@ mod tests {
             (r"O=Caf\C3\A9", "O=Café"),
             (r"O=\ a \ ", r"O=\ a \ "),
             ("O=a\nb", r"O=a\0Ab"),
-            // As openssl wrote it.
+            // A subject as `openssl` printed it.
             (
                 r"emailAddress=a@b,CN=\ caf\C3\A9 #1=2\ ,UID=u,title=t,GN=g,SN=s,street=S,serialNumber=7,O=Shop\, Inc. \<a\>\;b,DC=x,C=SE",
                 r"emailAddress=a@b,CN=\ café #1=2\ ,UID=u,title=t,GN=g,SN=s,street=S,serialNumber=7,O=Shop\, Inc. \<a\>\;b,DC=x,C=SE",
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_subject_is_told_what_is_one() {
+    fn an_invalid_subject_is_rejected_with_a_hint() {
         let long = format!("CN={}", "<".repeat(SUBJECT_BYTES_MAX / 2));
         for (given, part) in [
             ("", "CN=app,O=Shop"),
@@ -262,9 +262,9 @@ mod tests {
     }
 
     proptest! {
-        /// The coordinators' log is read by it: no subject that was written may be refused or become another one.
+        /// The coordinators' log is read with this parser, so every printed subject must parse back to the same value.
         #[test]
-        fn what_is_written_is_read(levels in prop::collection::vec(prop::collection::vec(
+        fn a_printed_subject_parses_back_unchanged(levels in prop::collection::vec(prop::collection::vec(
             (prop::sample::select(vec!["2.5.4.3", "2.5.4.10", "1.2.3"]), "(?s).{0,8}"), 1..3), 1..4)
         ) {
             let owned = |level: Vec<(&str, String)>| level.into_iter().map(|(oid, value)| (oid.to_owned(), value)).collect();

@@ -1,18 +1,18 @@
 //! Unique cluster ids: `NAME-HEX` for a cluster's original coordinator group, and `NAME-HEX.NUMBER` for a group that
 //! was restored from a topology backup. The number only increases, so any program can tell which group is older.
 
-/// How the id that was given compares with one's own.
+/// How another program's cluster id relates to our own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kinship {
     Same,
-    /// The group before: a newer one has taken its place.
+    /// The other id is of an earlier coordinator group, which ours has replaced.
     Older,
-    /// The group that took the place of one's own.
+    /// The other id is of a coordinator group that has replaced ours.
     Newer,
     Foreign,
 }
 
-/// Compares the given id with one's own.
+/// Compares another program's cluster id with our own.
 pub fn kinship(theirs: &str, ours: &str) -> Kinship {
     if theirs == ours {
         return Kinship::Same;
@@ -27,15 +27,15 @@ pub fn kinship(theirs: &str, ours: &str) -> Kinship {
     }
 }
 
-/// The id of the group that goes on where the given one ended, at this moment.
+/// The cluster id of a coordinator group that replaces the given one at time `unix_ms`.
 pub fn successor(cluster_id: &str, unix_ms: u64) -> String {
     let (cluster, number) = split(cluster_id);
     format!("{cluster}.{}", unix_ms.max(number + 1))
 }
 
-/// What never changes, and the number of the group.
+/// Splits a cluster id into its permanent part and the number of its coordinator group.
 fn split(cluster_id: &str) -> (&str, u64) {
-    // A name may contain a dot, and ends where the last dash stands.
+    // The cluster's name may contain dots, so only a dot after the last dash starts the number.
     let dot = cluster_id
         .rfind('.')
         .filter(|dot| cluster_id.rfind('-').is_none_or(|dash| dash < *dot));
@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_of_one_cluster_have_an_order() {
+    fn a_restored_coordinator_group_has_a_newer_cluster_id() {
         let first = "my.demo-0011223344556677";
         let second = successor(first, 1_000);
         assert_eq!(second, "my.demo-0011223344556677.1000");
-        // The clock was set back in between, or two restores follow each other at once.
+        // The clock was set back between the restores, or the second restore followed immediately.
         let third = successor(&second, 7);
         for (theirs, ours, expected) in [
             (first, first, Kinship::Same),

@@ -7,12 +7,12 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec as TonicCodec};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Bytes of a stream's buffer in each direction, at first: a report or a desired state fits. tonic's own default is eight times as much.
+/// A stream's initial buffer size in each direction: enough for a report or desired state, and 1/8 of tonic's default.
 const BUFFER_BYTES: usize = 1 << 10;
-/// Bytes of messages that wait together before they are handed on: tonic's own default.
+/// How many bytes of messages are batched before they are sent. This is tonic's default.
 const TOGETHER_BYTES_MAX: usize = 32 << 10;
 
-/// Named by the generated code.
+/// The codec that the generated gRPC code uses.
 #[derive(Clone, Debug)]
 pub struct Codec<T, U>(PhantomData<(T, U)>);
 

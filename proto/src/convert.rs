@@ -21,18 +21,17 @@ pub use user::{grants, password_hashes};
 
 const MISSING: &str = "it is missing";
 
-/// A message that does not say what it must, and where.
+/// An invalid protobuf message: the field and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("field '{field}' of the message is not valid: {reason}")]
 pub struct ConvertError {
     /// The path of the field, as in `replication.source.port`.
     pub field: String,
-    /// What is wrong with it.
+    /// Why the field is invalid.
     pub reason: String,
 }
 
 impl ConvertError {
-    /// A mistake in the field.
     pub fn new(field: &str, reason: impl Display) -> Self {
         Self {
             field: field.to_owned(),
@@ -40,12 +39,12 @@ impl ConvertError {
         }
     }
 
-    /// The field must be set and is not.
+    /// The error for a required field that is not set.
     pub fn missing(field: &str) -> Self {
         Self::new(field, MISSING)
     }
 
-    /// The same mistake seen from the message that holds the field's message as `parent`.
+    /// Prefixes the error's field path with `parent`, the field of the enclosing message.
     #[must_use]
     pub fn within(self, parent: &str) -> Self {
         Self {
@@ -55,7 +54,7 @@ impl ConvertError {
     }
 }
 
-/// The domain form of a message that must be there.
+/// Converts a required message field to its domain type.
 pub fn required<W, D>(field: &str, value: Option<W>) -> Result<D, ConvertError>
 where
     D: TryFrom<W, Error = ConvertError>,
@@ -64,7 +63,7 @@ where
     D::try_from(value).map_err(|error| error.within(field))
 }
 
-/// The domain form of each message of a list; the mistake names the position, as in `shards[2].range`.
+/// Converts each message of a list to its domain type. An error includes the index, as in `shards[2].range`.
 pub fn list<W, D>(field: &str, values: Vec<W>) -> Result<Vec<D>, ConvertError>
 where
     D: TryFrom<W, Error = ConvertError>,
@@ -75,7 +74,7 @@ where
     values.into_iter().enumerate().map(convert).collect()
 }
 
-/// The value that a text field spells.
+/// Parses a string field.
 pub fn parse<D>(field: &str, text: &str) -> Result<D, ConvertError>
 where
     D: FromStr,
@@ -85,7 +84,7 @@ where
         .map_err(|error| ConvertError::new(field, error))
 }
 
-/// The value that a text field spells, if it is not empty.
+/// Parses a string field, or returns `None` if it is empty.
 pub fn parse_unless_empty<D>(field: &str, text: &str) -> Result<Option<D>, ConvertError>
 where
     D: FromStr,

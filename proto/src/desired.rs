@@ -17,39 +17,41 @@ use crate::{
 pub enum Goal {
     /// Run mysqld, read-only, without replication: the replica set has no primary yet.
     Standby,
-    /// Be the primary of the epoch: drain to `start_gtid`, open, keep open.
+    /// Become the primary of the epoch: apply the relay log up to `start_gtid`, then accept writes and keep doing so.
     Primary {
         start_gtid: GtidSet,
-        /// Acknowledgements that each OK must have: k.
+        /// The number of semi-sync acknowledgements (k) that each write needs.
         acks: u32,
-        /// Permission to start mysqld again after this life of it ended. Without it an exited primary stays down.
+        /// Permits a restart of mysqld after this incarnation has exited. Without it, an exited primary stays down.
         restart_after: Option<Incarnation>,
         /// Schemas that must exist.
         schemas: Vec<String>,
         schema_tasks: Vec<SchemaTask>,
-        /// Write a row and report `confirmed` when it is acknowledged: then everything before it is acknowledged as well by
-        /// those who may acknowledge now.
+        /// Write a row, and report `confirmed` once it is acknowledged. That proves that the current ackers also have
+        /// every earlier write.
         confirm: bool,
-        /// Let nobody connect with these accounts, leave no connection of theirs, and report `locked_out`.
+        /// Lock these accounts, close their connections, and report `locked_out`.
         locked_out: Vec<String>,
     },
-    /// Planned: stay primary in name, let transactions end within `grace_ms`, become read-only, report `demoted`. Never reopen alone.
+    /// For a switchover: remain the primary, give transactions `grace_ms` to finish, become read-only and report
+    /// `demoted`. Never accept writes again without a new goal.
     Demote { grace_ms: u64 },
-    /// Promise the epoch, stop the IO thread whatever it shows, then report `revoked` (and `silent`) and what was received. The
-    /// applier goes on.
+    /// Promise the epoch, and stop the replication IO thread whatever its state. Then report `revoked`, `silent` and
+    /// the received GTID set. The applier keeps running.
     Revoke,
-    /// Promise the epoch and stop serving as primary, at any price; report `fenced`.
+    /// Promise the epoch, stop serving as primary by any means, and report `fenced`.
     Fence,
-    /// Fenced, and needed: when this life of mysqld ended, start it again, closed and without replication, so that its data can
-    /// be read. Then report `fenced` as for `Fence`.
+    /// For a fenced tablet whose data is needed: after this incarnation of mysqld has exited, restart it without writes
+    /// or replication, so that its data can be read. Then report `fenced`, as for `Fence`.
     Reveal { restart_after: Incarnation },
     /// Replicate from the source.
     Replica {
         source: Endpoint,
         source_alias: TabletAlias,
-        /// Acknowledge what is received (semi-sync).
+        /// Whether this replica sends semi-sync acknowledgements.
         acker: bool,
-        /// What was kept of the epochs before: transactions of an ended epoch beyond it must be cut before mysqld starts.
+        /// The transactions kept from each earlier epoch. Any others of a finished epoch must be cut from the binary
+        /// log before mysqld starts.
         history: Vec<FinishedEpoch>,
         /// `Prepares`: it becomes primary soon, so it does now what writers would otherwise wait for, and reports `prepared`.
         /// `Awaited`: writers are held until it reports that it has received everything.
@@ -57,31 +59,32 @@ pub enum Goal {
     },
 }
 
-/// The whole of what one agent should make true.
+/// The complete desired state of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Desired {
     pub alias: TabletAlias,
     pub replica_set: ReplicaSetName,
-    /// Only grows; the agent refuses and reports an older one.
+    /// The version of this desired state, which only increases. The agent refuses and reports an older one.
     pub generation: Generation,
-    /// To be promised, on disk, before acting.
+    /// The epoch that the agent must promise, on disk, before it acts.
     pub epoch: Epoch,
-    /// The accounts with which the other tablets of the replica set replicate, and those that clone it for a move: they must exist wherever one may have to connect to.
+    /// The replication accounts of the set's other tablets, and of tablets that clone it for a move. They must exist on
+    /// every server that these tablets may have to connect to.
     pub replicas: Vec<String>,
     pub goal: Goal,
-    /// The old server that the replica set follows. A tablet does so while it stands by.
+    /// The external MySQL server that the replica set follows. A tablet replicates from it while its goal is `Standby`.
     pub follow: Option<Box<Follow>>,
-    /// None where the replica set is not backed up.
+    /// The agent's backup and restore tasks; `None` if the replica set is not backed up.
     pub tasks: Option<Box<Tasks>>,
     /// None unless the tablet is a stable primary that has workflows to run.
     pub workflows: Option<Box<WorkflowOrders>>,
-    /// Not empty while shards move here by a clone. The source is then another replica set's primary, and a tablet that
-    /// lacks these transactions must replace its data by a clone of it.
+    /// Non-empty while shards are moved here by a clone. The source is then another replica set's primary, and a tablet
+    /// that lacks these transactions must clone that primary.
     pub clone_base: GtidSet,
 }
 
 impl Desired {
-    /// As it is shown to operators and kept on a host's disk.
+    /// Removes the password, so that the state can be shown to operators and saved on a host's disk.
     #[must_use]
     pub fn without_secrets(self) -> Self {
         Self {

@@ -9,10 +9,9 @@ macro_rules! growing_number {
         pub struct $name(pub u64);
 
         impl $name {
-            /// Before the first.
+            /// The initial value, which precedes the first real one.
             pub const ZERO: $name = $name(0);
 
-            /// The following number.
             #[must_use]
             pub fn next(self) -> $name {
                 assert!(self.0 < u64::MAX, "{} is exhausted", stringify!($name));
@@ -29,7 +28,7 @@ macro_rules! growing_number {
 }
 
 growing_number! {
-    /// The number of the current primaryship of a replica set, granted by a raft commit.
+    /// Numbers the primaries of a replica set. Each new epoch is granted by a Raft commit.
     Epoch
 }
 growing_number! {
@@ -41,6 +40,6 @@ growing_number! {
     Revision
 }
 growing_number! {
-    /// How many times a guard has started its mysqld: names one life of one server.
+    /// Counts how often a guard has started its mysqld, and so identifies one run of the server.
     Incarnation
 }

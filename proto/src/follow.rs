@@ -12,11 +12,11 @@ use crate::{
 /// MySQL's limit for the password of a replication channel.
 pub const PASSWORD_BYTES_MAX: usize = 32;
 
-/// A place in the binary log of a server.
+/// A position in a server's binary log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Position {
     Gtids(GtidSet),
-    /// Of a server without GTIDs.
+    /// A file and offset, for a server without GTIDs.
     File {
         name: String,
         offset: u64,
@@ -24,7 +24,7 @@ pub enum Position {
 }
 
 impl Position {
-    /// Whether everything before `other` is before this too.
+    /// Whether this position is at or after `other`.
     pub fn has_reached(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Gtids(ours), Self::Gtids(theirs)) => ours.contains(theirs),
@@ -35,7 +35,7 @@ impl Position {
                     offset: end,
                 },
             ) => {
-                // The number in a file's name gets a seventh digit after 999999.
+                // Compare name lengths first, because a file's number gets a seventh digit after 999999.
                 (name.len(), name, offset) >= (to.len(), to, end)
             }
             _ => false,
@@ -52,7 +52,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// The password at the old server. It is never printed.
+/// The password for the external server. It is never printed.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Password(pub String);
 
@@ -62,29 +62,30 @@ impl fmt::Debug for Password {
     }
 }
 
-/// That a replica set follows an old server. The record goes when the set opens.
+/// The record that a replica set replicates from an external MySQL server. It is deleted when the set opens for writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follow {
     pub set: ReplicaSetName,
-    /// A UUID of this attempt. It marks a copy, and names the transactions of a server without GTIDs.
+    /// A UUID for this migration attempt. It marks a clone, and is part of the GTIDs assigned if a server has none.
     pub id: String,
     pub source: Endpoint,
     pub user: String,
-    /// Empty in records, unless an earlier version wrote them. The leader adds it for the set's agents.
+    /// The password. It is empty in stored records, except those of older versions. The leader fills it in for the
+    /// set's agents.
     pub password: Password,
     pub tls: bool,
-    /// Each is the keyspace of its name. What the server writes elsewhere is left out.
+    /// The databases to replicate, each into the keyspace of the same name. Writes to other databases are skipped.
     pub databases: Vec<KeyspaceName>,
-    /// Where the dump was made. None: each tablet copies the server by CLONE.
+    /// The binary log position of the dump. If `None`, each tablet copies the server with CLONE.
     pub dump: Option<Position>,
     /// The databases whose import is done.
     pub loaded: Vec<KeyspaceName>,
-    /// A tablet that has executed these has the data from which it can follow.
+    /// A tablet that has executed these transactions has the initial data, and can start replicating.
     pub base: GtidSet,
 }
 
 impl Follow {
-    /// The dump is being imported, for which the set has a primary.
+    /// Whether the dump is still being imported. The replica set has a primary during the import.
     pub fn is_loading(&self) -> bool {
         self.base.is_empty()
     }
@@ -94,14 +95,14 @@ impl Follow {
         format!("{}:{}", self.source.host, self.source.port)
     }
 
-    /// Fills a missing password in, if `other` is for the same account of the same server.
+    /// Fills in a missing password from `other`, if that is for the same account on the same server.
     pub fn take_password_of(&mut self, other: &Self) {
         if self.password.0.is_empty() && self.source == other.source && self.user == other.user {
             self.password.clone_from(&other.password);
         }
     }
 
-    /// As everybody but the set's agents may see it.
+    /// Removes the password, which only the replica set's agents may see.
     #[must_use]
     pub fn without_password(self) -> Self {
         Self {
@@ -111,16 +112,17 @@ impl Follow {
     }
 }
 
-/// How far a tablet has followed.
+/// A tablet's progress in replicating from the external server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Followed {
     /// The old server is read-only at this position, and the tablet has applied everything.
     Level(String),
-    /// What the tablet waits for.
+    /// The tablet is not ready yet. The text says what it is waiting for.
     Waits(String),
 }
 
-/// What servers since 8.2 and older ones are asked for their position and for their own replication.
+/// The queries for a server's binary log position, and (below) its replication status: for MySQL 8.2 and later, and for
+/// older versions.
 pub const POSITION_QUERIES: [&str; 2] = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
 pub const CHANNEL_QUERIES: [&str; 2] = ["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"];
 
@@ -129,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_in_the_order_of_their_numbers() {
+    fn binary_log_positions_are_ordered_by_file_number_and_offset() {
         let at = |name: &str, offset| Position::File {
             name: name.to_owned(),
             offset,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-/// Longest text that is parsed: bounds the work that a peer can cause.
+/// The maximum length of a GTID set's text. It bounds the parsing work that a peer can cause.
 pub const TEXT_LENGTH_MAX: usize = 1 << 20;
 
 /// A source of transactions: a server's uuid, with its tag if there is one, as in `uuid` or `uuid:tag`.
@@ -15,7 +15,7 @@ impl GtidSource {
         self.0.split(':').next().unwrap_or(&self.0)
     }
 
-    /// A source as events of the binary log name it: the 16 bytes of the uuid, and a tag.
+    /// Builds a source from its form in binary log events: the 16 bytes of the UUID, and a tag.
     pub fn from_bytes(uuid: [u8; 16], tag: &str) -> Result<Self, GtidError> {
         let hex: String = uuid.iter().map(|byte| format!("{byte:02x}")).collect();
         let parts = [
@@ -57,7 +57,7 @@ impl fmt::Display for GtidSource {
     }
 }
 
-/// A text that is no GTID set, and why.
+/// The error for an invalid GTID set: the offending part and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{part}' is not part of a GTID set: {reason}")]
 pub struct GtidError {
@@ -81,17 +81,15 @@ pub struct GtidSet {
 }
 
 impl GtidSet {
-    /// The set without transactions.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether it has no transaction.
     pub fn is_empty(&self) -> bool {
         self.sources.is_empty()
     }
 
-    /// How many transactions it has.
+    /// The number of transactions in the set.
     pub fn count(&self) -> u64 {
         self.sources
             .values()
@@ -100,7 +98,7 @@ impl GtidSet {
             .sum()
     }
 
-    /// The sources it has transactions of.
+    /// The sources that have transactions in the set.
     pub fn sources(&self) -> impl Iterator<Item = &GtidSource> {
         self.sources.keys()
     }
@@ -116,7 +114,7 @@ impl GtidSet {
         normalise(intervals);
     }
 
-    /// Whether it has this transaction.
+    /// Whether the set contains this transaction.
     pub fn has(&self, source: &GtidSource, number: u64) -> bool {
         let intervals = self
             .sources
@@ -128,12 +126,11 @@ impl GtidSet {
             .any(|(from, to)| (*from..=*to).contains(&number))
     }
 
-    /// Whether every transaction of `other` is in it.
+    /// Whether this set contains every transaction of `other`.
     pub fn contains(&self, other: &GtidSet) -> bool {
         other.subtract(self).is_empty()
     }
 
-    /// The transactions of either.
     #[must_use]
     pub fn union(&self, other: &GtidSet) -> GtidSet {
         let mut all = self.clone();
@@ -145,7 +142,7 @@ impl GtidSet {
         all
     }
 
-    /// The transactions of it that are not in `other`.
+    /// The transactions of this set that are not in `other`.
     #[must_use]
     pub fn subtract(&self, other: &GtidSet) -> GtidSet {
         let mut rest = GtidSet::new();
@@ -329,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_normalised() {
+    fn gtid_set_texts_are_normalised() {
         for (given, printed) in [
             ("", ""),
             ("A:1", "A:1"),
@@ -350,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn algebra_by_example() {
+    fn subtract_union_and_contains_give_the_expected_sets() {
         assert_eq!(
             set("A:1-10").subtract(&set("A:3-4:7")),
             set("A:1-2:5-6:8-10")

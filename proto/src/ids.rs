@@ -2,20 +2,20 @@
 
 use std::{fmt, str::FromStr};
 
-/// Longest name of a keyspace, and of a shard's schema: MySQL's.
+/// MySQL's length limit for a schema name. It applies to keyspaces and to the schemas of shards.
 pub const SCHEMA_LENGTH_MAX: usize = 64;
-/// Longest name of anything else.
+/// The length limit for other names, such as those of cells and replica sets.
 pub const NAME_LENGTH_MAX: usize = 24;
 
 /// A name that cannot be used, and why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} '{given}' is not valid: {reason}")]
 pub struct NameError {
-    /// What was being named, as in `keyspace`.
+    /// The kind of object that the name is for, such as `keyspace`.
     pub kind: &'static str,
     /// The text as it was given.
     pub given: String,
-    /// What is wrong with it and what would be right.
+    /// Why the name is invalid, and what is allowed.
     pub reason: &'static str,
 }
 
@@ -45,7 +45,7 @@ fn check_name(kind: &'static str, text: &str, extra: &str) -> Result<(), NameErr
     Ok(())
 }
 
-/// `$`, `@`, `:`, `/` and `.` separate a keyspace from what follows it.
+/// Validates a keyspace name. `$`, `@`, `:`, `/` and `.` are not allowed, because they separate it from a suffix.
 fn check_keyspace(text: &str) -> Result<(), NameError> {
     let reason = if text.is_empty() {
         "it is empty"
@@ -68,7 +68,7 @@ fn check_keyspace(text: &str) -> Result<(), NameError> {
 }
 
 impl KeyspaceName {
-    /// Whether the first version refuses this name: it takes 24 small letters, digits and `_`.
+    /// Whether Vitrail's first version would refuse this name. It allows at most 24 lowercase letters, digits and `_`.
     pub fn is_wide(&self) -> bool {
         check_name("keyspace", &self.0, "_").is_err()
     }
@@ -84,7 +84,6 @@ macro_rules! name {
         pub struct $name(String);
 
         impl $name {
-            /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -108,31 +107,30 @@ macro_rules! name {
 }
 
 name! {
-    /// A failure zone.
+    /// The name of a cell: a group of hosts that may fail together.
     CellName, "cell", "_"
 }
 name! {
-    /// A logical database as applications see it.
+    /// The name of a keyspace: a database as applications see it.
     KeyspaceName, check_keyspace
 }
 name! {
-    /// The tablets that replicate from one primary.
+    /// The name of a replica set: a primary and its replicas.
     ReplicaSetName, "replica set", "_-"
 }
 name! {
-    /// A place where backups are kept.
+    /// The name of a backup store.
     StoreName, "store", "_-"
 }
 
-/// Longest name of a user: MySQL's.
+/// MySQL's length limit for a user name.
 pub const USER_NAME_LENGTH_MAX: usize = 32;
 
-/// By what a user logs in.
+/// The name with which a user logs in.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(String);
 
 impl UserName {
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -167,7 +165,7 @@ impl fmt::Display for UserName {
     }
 }
 
-/// One mysqld under one agent: `cell-uid`, as in `zone1-100`.
+/// The name of a tablet (one mysqld with its agent): `cell-uid`, as in `zone1-100`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TabletAlias {
     cell: CellName,
@@ -180,7 +178,7 @@ impl TabletAlias {
         Self { cell, uid }
     }
 
-    /// The failure zone it lives in.
+    /// The tablet's cell.
     pub fn cell(&self) -> &CellName {
         &self.cell
     }
@@ -190,8 +188,8 @@ impl TabletAlias {
         self.uid
     }
 
-    /// mysqld's server id, from the whole alias, since two cells may count their tablets alike. Two aliases have the same one once in four
-    /// thousand million pairs; the coordinator lets only one of them register.
+    /// mysqld's `server_id`. It is a hash of the whole alias, because two cells may use the same uids. About one pair
+    /// of aliases in four billion collides, and the coordinator then lets only one of them register.
     pub fn server_id(&self) -> u32 {
         crc32fast::hash(self.to_string().as_bytes()).max(1)
     }
@@ -231,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_checked() {
+    fn invalid_keyspace_names_are_rejected() {
         for (text, good) in [
             ("commerce", true),
             ("a_1", true),
@@ -253,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn user_names_are_those_of_mysql() {
+    fn user_names_follow_the_rules_of_mysql() {
         for (text, good) in [
             ("app", true),
             ("O'Hara-2", true),

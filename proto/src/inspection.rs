@@ -15,7 +15,7 @@ impl BusySession {
         self.command == "Sleep"
     }
 
-    /// The greater, the likelier it holds others up: it is known to, then the longest open transaction, then what has run for longest.
+    /// A sort key for how likely a session is to block others: known blockers, then transaction age, then running time.
     pub fn weight(&self) -> (u32, Option<u64>, bool, u64) {
         (
             self.blocks,
@@ -25,7 +25,7 @@ impl BusySession {
         )
     }
 
-    /// What it does, and since when.
+    /// Describes what the session is doing, and for how long.
     pub fn doing(&self) -> String {
         let time = duration_text(self.time_ms);
         let doing = match self.state.as_str() {
@@ -43,7 +43,7 @@ impl BusySession {
     }
 }
 
-/// What a list of statements can be sorted by: a name, and the figure. The first one is the default.
+/// The sort orders for a list of statements: a name and a sort key. The first is the default.
 pub const ORDERS: [Order; 5] = [
     ("total", |it| it.total_us),
     ("count", |it| it.count),
@@ -65,7 +65,7 @@ impl StatementKind {
         self.total_us / self.count.max(1)
     }
 
-    /// The shards that all these statements asked.
+    /// The number of shards queried, summed over all executions of this statement.
     pub fn shards(&self) -> u64 {
         self.count.saturating_add(self.further_shards)
     }
@@ -74,12 +74,12 @@ impl StatementKind {
         self.shards() as f64 / self.count.max(1) as f64
     }
 
-    /// Whether any of these statements did.
+    /// Whether any execution of this statement queried more than one shard.
     pub fn asked_several_shards(&self) -> bool {
         self.further_shards > 0
     }
 
-    /// Its part of `all_us`, in percent.
+    /// This statement's total time as a percentage of `all_us`.
     pub fn share(&self, all_us: u64) -> u64 {
         (100.0 * self.total_us as f64 / all_us.max(1) as f64).round() as u64
     }

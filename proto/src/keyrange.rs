@@ -14,7 +14,7 @@ pub struct KeyRange {
     to: Vec<u8>,
 }
 
-/// A text that is no key range, and why.
+/// The error for an invalid key range: the given text and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("shard '{given}' is not valid: {reason}")]
 pub struct KeyRangeError {
@@ -23,13 +23,13 @@ pub struct KeyRangeError {
 }
 
 impl KeyRange {
-    /// The first id, and the first that is not in it; empty: no bound.
+    /// The inclusive start and exclusive end. An empty bound means unbounded.
     #[must_use]
     pub fn bounds(&self) -> (&[u8], &[u8]) {
         (&self.from, &self.to)
     }
 
-    /// The same bounds for `-80` and `-8000`.
+    /// The bounds without trailing zero bytes, so that `-80` and `-8000` have the same ones.
     #[must_use]
     pub fn short_bounds(&self) -> (&[u8], &[u8]) {
         (without_zeros(&self.from), without_zeros(&self.to))
@@ -40,24 +40,24 @@ impl KeyRange {
         Self::default()
     }
 
-    /// Whether it owns everything.
+    /// Whether the range covers all keyspace ids.
     pub fn is_full(&self) -> bool {
         self.from.is_empty() && self.to.is_empty()
     }
 
-    /// Whether the id, of any length, belongs to it. `-8000` owns the same ids as `-80`.
+    /// Whether the range contains `id`, which may have any length. `-8000` contains the same ids as `-80`.
     pub fn contains(&self, id: &[u8]) -> bool {
         let (from, to) = (without_zeros(&self.from), without_zeros(&self.to));
         from <= id && (self.to.is_empty() || id < to)
     }
 
-    /// Whether it owns an id from `from` to `to`, which is not one of them; an empty `to` is no bound.
+    /// Whether the range overlaps `from..to`. `to` is exclusive, and unbounded if empty.
     pub fn meets(&self, from: &[u8], to: &[u8]) -> bool {
         let (own_from, own_to) = (without_zeros(&self.from), without_zeros(&self.to));
         (self.to.is_empty() || from < own_to) && (to.is_empty() || own_from < to)
     }
 
-    /// So many ranges of the same size, which own every id together.
+    /// Splits all keyspace ids into `count` ranges of equal size.
     pub fn split(count: u16) -> Vec<Self> {
         let width = match count {
             ..=256 if 256 % count.max(1) == 0 => 1,
@@ -79,7 +79,7 @@ impl KeyRange {
             .collect()
     }
 
-    /// This range in so many parts of about the same size, with the shortest bounds that allow it.
+    /// Divides this range into `count` parts of about equal size, using the shortest possible bounds.
     pub fn divided(&self, count: u16) -> Option<Vec<Self>> {
         let (count, longest) = (
             u128::from(count),
@@ -122,7 +122,7 @@ impl KeyRange {
         })
     }
 
-    /// From the beginning of this range to the end of a later one.
+    /// The range from the start of this one to the end of `last`.
     #[must_use]
     pub fn up_to(&self, last: &Self) -> Self {
         Self {
@@ -131,7 +131,7 @@ impl KeyRange {
         }
     }
 
-    /// The same ids under another name: `-8000` for `-80` and one zero.
+    /// Appends zero bytes to the bounds, which renames the range but keeps its ids: with one, `-80` becomes `-8000`.
     #[must_use]
     pub fn padded(mut self, zeros: u8) -> Self {
         for bound in [&mut self.from, &mut self.to] {
@@ -164,7 +164,7 @@ pub fn is_schema_of(keyspace: &str, schema: &str) -> bool {
     rest.is_some_and(|it| it.is_empty() || is_range(it))
 }
 
-/// Whether the ranges, in any order, own every keyspace id exactly once; else what is wrong.
+/// Checks that the ranges, in any order, cover every keyspace id exactly once. The error describes the gap or overlap.
 pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result<(), String> {
     let mut ranges: Vec<&KeyRange> = ranges.into_iter().collect();
     ranges.sort();
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_print_name_and_contain() {
+    fn a_range_has_the_expected_text_schema_name_and_ids() {
         let keyspace: KeyspaceName = "customer".parse().unwrap();
         for (text, schema, inside, outside) in [
             ("-", "customer", &[0x00u8][..], None),
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_cover_everything_once_or_say_what_is_wrong() {
+    fn gaps_and_overlaps_between_ranges_are_reported() {
         let cases = [
             ("-", ""),
             ("-80 80-", ""),

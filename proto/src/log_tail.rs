@@ -6,10 +6,10 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Of each log in a support bundle.
+/// The size limit of each log in a support bundle.
 pub const BYTES_MAX: usize = 512 << 10;
 
-/// The newest lines that were written to it.
+/// A buffer that keeps the newest lines written to it.
 #[derive(Debug, Default)]
 pub struct LogTail(Mutex<VecDeque<u8>>);
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_lines_go_whole() {
+    fn a_full_buffer_drops_its_oldest_lines_whole() {
         let tail = LogTail::new();
         for number in 0..BYTES_MAX / 8 {
             let line = format!("line {number}\n");

@@ -12,7 +12,7 @@ use crate::{
 
 pub const PARKED_PREFIX: &str = "_vitrail_parked_";
 
-/// What a table is called in the copy that is not in use.
+/// The name that a table has in a move's inactive copy.
 pub fn parked_name(table: &[u8]) -> String {
     format!("{PARKED_PREFIX}{:08x}", crc32fast::hash(table))
 }
@@ -25,7 +25,7 @@ pub struct Move {
     pub method: Method,
     pub clone_stage: CloneStage,
     pub clone_gtids: GtidSet,
-    /// Set if `tables` move to that keyspace, and no shard moves.
+    /// The target keyspace, if the workflow moves `tables` rather than shards.
     pub to_keyspace: Option<KeyspaceName>,
     pub tables: Vec<String>,
 }
@@ -43,12 +43,12 @@ impl Move {
         self.to_keyspace.is_none()
     }
 
-    /// On the replica set `from`.
+    /// The schemas of the moved shards on the source replica set, `from`.
     pub fn schemas(&self, keyspace: &KeyspaceName) -> Vec<String> {
         Vec::from_iter(self.ranges.iter().map(|it| it.schema_name(keyspace)))
     }
 
-    /// For people.
+    /// Describes the move for operators.
     pub fn text(&self) -> String {
         if let Some(keyspace) = &self.to_keyspace {
             return format!("move {} to keyspace {keyspace}", self.tables.join(", "));

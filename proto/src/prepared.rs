@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::wire::PreparedTransaction;
 
-/// As text where it is plain, else in hex: `order-17`, `0x00ff`.
+/// Formats part of an XID as text if it is plain ASCII (`order-17`), and otherwise as hex (`0x00ff`).
 #[must_use]
 pub fn part(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'\'' | b',' | b'"');
@@ -17,7 +17,7 @@ pub fn part(bytes: &[u8]) -> String {
     }
 }
 
-/// What [`part`] writes; other text stands for its own bytes.
+/// The inverse of [`part`]. Text that is not valid hex is taken literally.
 #[must_use]
 pub fn bytes(text: &str) -> Vec<u8> {
     let digits = text.strip_prefix("0x").filter(|it| it.len() % 2 == 0);
@@ -32,7 +32,7 @@ pub fn bytes(text: &str) -> Vec<u8> {
     }
 }
 
-/// `order-17`, or `order-17,b1,2` where it has more than a name.
+/// Prints `order-17`, or `order-17,b1,2` if the XID has a branch qualifier or a non-default format id.
 impl fmt::Display for PreparedTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&part(&self.global))?;
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn xid_parts_round_trip_through_their_text_form() {
         for (written, text) in [
             (&b"order-17"[..], "order-17"),
             (b"\0\xff", "0x00ff"),

@@ -9,18 +9,18 @@ use crate::{
     topology::{Endpoint, Tablet},
 };
 
-/// The state of the supervised mysqld as guard and probes know it.
+/// The state of the supervised mysqld, according to the guard and the agent's probes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MysqldState {
-    /// Not started (yet), or the data directory is being made.
+    /// mysqld has not started yet, or its data directory is being initialized.
     Starting,
-    /// Answers the administrative connection.
+    /// mysqld responds on the administrative connection.
     Running,
-    /// The process is there and the administrative connection does not answer in time.
+    /// The process exists, but does not respond in time on the administrative connection.
     Unresponsive { since_ms: u64 },
-    /// The guard saw it exit. Conclusive: it does not run and will not start by itself.
+    /// The guard saw mysqld exit, so it is certainly not running, and it will not restart by itself.
     Exited { how: String },
-    /// It is kept down on purpose: fence marker, crash loop, or refused start; the text says which and what to do.
+    /// mysqld is kept stopped on purpose, after a fence, crash loop or refused start. `why` gives the cause and remedy.
     Held { why: String },
 }
 
@@ -36,16 +36,16 @@ impl std::fmt::Display for MysqldState {
     }
 }
 
-/// A replication thread.
+/// The state of a replication thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThreadState {
     Off,
-    /// Alive: it will reconnect and acknowledge. It does not count as stopped.
+    /// The thread is running, and will reconnect and acknowledge writes. It does not count as stopped.
     Connecting,
     On,
 }
 
-/// Heartbeats come every 200 ms: without one for so long a replica has lost its source.
+/// A replica that gets no heartbeat for this long has lost its source. Heartbeats are sent every 200 ms.
 pub const HEARTBEAT_AGE_MS: u64 = 1_000;
 
 /// The replication channel.
@@ -54,21 +54,21 @@ pub struct Replication {
     pub source: Endpoint,
     pub io: ThreadState,
     pub sql: ThreadState,
-    /// Time since the source was last heard (heartbeat or event).
+    /// The time since the last heartbeat or event from the source.
     pub heartbeat_age_ms: Option<u64>,
-    /// How far applying is behind the source.
+    /// How far the applier lags behind the source.
     pub lag_ms: Option<u64>,
     pub error: Option<String>,
-    /// The server that the last connection to the source reached.
+    /// The UUID of the server that the last replication connection reached.
     pub source_uuid: Option<String>,
-    /// Applying has stopped on an error, and starting it again has not helped: only other data would.
+    /// The applier has stopped on an error, and restarting it has not helped. Only replacing the data would.
     pub stuck: bool,
-    /// The error that applying has stopped on.
+    /// The error on which the applier has stopped.
     pub applier_error: Option<String>,
 }
 
 impl Replication {
-    /// Whether the source was heard a moment ago.
+    /// Whether the IO thread is connected and has had a recent heartbeat from the source.
     pub fn hears_source(&self) -> bool {
         self.io == ThreadState::On
             && self
@@ -81,16 +81,16 @@ impl Replication {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GtidPosition {
     pub executed: GtidSet,
-    /// Retrieved and executed together.
+    /// The union of the retrieved and executed GTID sets.
     pub received: GtidSet,
 }
 
-/// Why a write does not come back.
+/// Why the agent's test write does not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteCause {
-    /// It hangs, and the agent does not know why: a stalled disk, locks inside mysqld, too much work.
+    /// The write hangs for an unknown reason, such as a stalled disk, locks inside mysqld or overload.
     Unknown,
-    /// It is in the binary log and waits for acknowledgements: the ackers' trouble and not this host's.
+    /// The write is in the binary log and awaits semi-sync acknowledgements, so the ackers are at fault, not this host.
     Acknowledgements,
     /// mysqld waits for space on its disk.
     DiskSpace,
@@ -98,77 +98,77 @@ pub enum WriteCause {
     Refused,
 }
 
-/// A write that has not succeeded within its second.
+/// A test write that has not succeeded within one second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteFailure {
-    /// How long ago the first write began that did not succeed.
+    /// The time since the first unsuccessful write began.
     pub since_ms: u64,
     pub cause: WriteCause,
     pub detail: String,
 }
 
-/// The agent's own small writes to mysqld, while it is an open primary: replicated and acknowledged like any other.
+/// The result of the agent's small test writes to an open primary. They are replicated and acknowledged like any other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteProbe {
     pub success_age_ms: Option<u64>,
     pub failure: Option<WriteFailure>,
 }
 
-/// What a write through to mysqld's disk met.
+/// The result of a synchronous test write to mysqld's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskState {
     Good,
-    /// A block has not returned within its second.
+    /// The write of a block has not completed within one second.
     Stalled,
     Full,
     Failed,
 }
 
-/// The agent's own writes through to mysqld's disk.
+/// The status of the agent's synchronous test writes to mysqld's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskProbe {
     pub state: DiskState,
     pub success_age_ms: Option<u64>,
-    /// What a failed one said; empty for the others.
+    /// The error of a failed write; otherwise empty.
     pub detail: String,
 }
 
-/// Transactions that were cut off the binary log of a former primary, as they are kept on its host.
+/// Transactions that were cut from the binary log of a former primary, and saved on its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTransactions {
     /// The epoch in which they were lost.
     pub epoch: Epoch,
     pub gtids: GtidSet,
     pub transactions: u64,
-    /// Of the piece of binary log.
+    /// The size of the saved binary log fragment.
     pub bytes: u64,
-    /// UTC, RFC 3339; empty if its description cannot be read.
+    /// When the transactions were cut, in UTC and RFC 3339 format. Empty if their description file cannot be read.
     pub cut_at: String,
-    /// On the host.
+    /// The directory on the host in which the transactions are saved.
     pub directory: String,
-    /// The rows stand there in readable form too.
+    /// Whether the directory also has the rows in human-readable form.
     pub readable: bool,
 }
 
-/// What is kept on one host.
+/// The lost transactions saved on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// The newest, oldest first.
+    /// The most recent entries, oldest first.
     pub kept: Vec<LostTransactions>,
-    /// How many more there are.
+    /// The number of older entries that are not listed.
     pub left_out: u32,
 }
 
-/// What is true on one host at one moment.
+/// An agent's report of its host's state at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Who speaks, as configured.
+    /// The reporting tablet, as its configuration describes it.
     pub tablet: Tablet,
-    /// The kernel's boot id: tells a restarted host from a restarted agent.
+    /// The kernel's boot id, which distinguishes a host reboot from an agent restart.
     pub boot_id: String,
-    /// The highest epoch it has promised, on disk.
+    /// The highest epoch that the agent has promised on disk.
     pub promised: Epoch,
-    /// The desired state that it acts on.
+    /// The generation of the desired state that the agent is acting on.
     pub generation: Generation,
     pub mysqld: MysqldState,
     pub incarnation: Incarnation,
@@ -178,63 +178,66 @@ pub struct Report {
     pub super_read_only: Option<bool>,
     pub semi_sync_source: Option<bool>,
     pub semi_sync_replica: Option<bool>,
-    /// The epoch under whose promise its IO thread was proven off, before `gtid` was read. None while any channel runs.
+    /// The promised epoch under which the IO thread was verified as stopped, before `gtid` was read. `None` while any
+    /// channel runs.
     pub revoked: Option<Epoch>,
-    /// The epoch in which it is fenced: not serving writes, no commit waiting, will not reopen; `gtid` is final.
+    /// The epoch in which the tablet is fenced: it accepts no writes, has no waiting commit and will not reopen, so
+    /// `gtid` is final.
     pub fenced: Option<Epoch>,
-    /// The generation of the `Demote` goal under which it became read-only and `gtid` was read.
+    /// The generation of the `Demote` goal under which mysqld became read-only and `gtid` was read.
     pub demoted: Option<Generation>,
-    /// The generation of the `Replica` goal under which it has prepared to become primary.
+    /// The generation of the `Replica` goal under which the tablet has prepared to become primary.
     pub prepared: Option<Generation>,
-    /// The epoch in which it is open for writes as primary, its term row acknowledged.
+    /// The epoch in which the tablet takes writes as primary, once its first row in it (the term row) is acknowledged.
     pub serving: Option<Epoch>,
-    /// The generation of the `Revoke` goal, on disk, under which its IO thread was proven off: it follows no older order any more.
+    /// The generation of the saved `Revoke` goal under which the IO thread was verified as stopped. The agent no longer
+    /// obeys older goals.
     pub silent: Option<Generation>,
-    /// The generation of the `Primary` goal with `confirm` under which it wrote a row that is acknowledged.
+    /// The generation of the `Primary` goal with `confirm` under which the tablet wrote a row that was acknowledged.
     pub confirmed: Option<Generation>,
-    /// The generation of the `Primary` goal whose `locked_out` can not connect and have no connection here; that goal is on disk, so that
-    /// this stays so until a later one says otherwise.
+    /// The generation of the `Primary` goal whose `locked_out` accounts are locked and have no connections. That goal
+    /// is saved on disk, so the lockout lasts until a later goal lifts it.
     pub locked_out: Option<Generation>,
-    /// It may have forgotten what it acknowledged: the host has rebooted since it last caught up with a primary.
+    /// The tablet may have lost writes that it acknowledged: its host rebooted since it last caught up with a primary.
     pub amnesiac: bool,
-    /// Its data are to be replaced by a copy of the primary's, and are not yet.
+    /// The tablet's data must be replaced by a clone of the primary, and has not been yet.
     pub awaits_copy: bool,
     pub schema_results: Vec<SchemaResult>,
-    /// Why it does not get closer to the desired state, if it does not.
+    /// The reason why the agent makes no progress towards the desired state, if any.
     pub blocked: Option<String>,
     /// Free space of the data directory's file system.
     pub disk_free_bytes: Option<u64>,
-    /// None while it is not an open primary, and from agents that do not probe.
+    /// The result of the test writes. `None` unless the tablet is an open primary, and from agents that do not probe.
     pub write_probe: Option<WriteProbe>,
-    /// None before the first answer, and from agents that do not probe.
+    /// The result of the disk probe. `None` before its first result, and from agents that do not probe.
     pub disk_probe: Option<DiskProbe>,
-    /// What was cut off here and nobody has removed yet.
+    /// The lost transactions that are saved on this host and have not been deleted yet.
     pub lost: Vec<LostTransactions>,
     /// How many older entries `lost` omits.
     pub lost_left_out: u32,
-    /// Its guard was told to end, and waits for this primary to hand over.
+    /// The guard was asked to stop, and is waiting for this primary's switchover.
     pub stop_asked: bool,
-    /// As MySQL counts it: 8.4.3 is 80403. None while mysqld does not answer, and from agents that do not say it.
+    /// The MySQL version as a number: 8.4.3 is 80403. `None` if mysqld does not respond or the agent does not send it.
     pub mysql_version: Option<u32>,
-    /// Transactions whose commits have begun and not returned. None while mysqld does not answer, and from agents that do not say it.
+    /// Transactions whose commit is in progress. `None` if mysqld does not respond or the agent does not report them.
     pub committing: Option<GtidSet>,
-    /// Its agent makes an account in mysqld for each user that the coordinators keep. Some may be missing yet.
+    /// The agent creates a MySQL account for each user in the topology. Some accounts may not exist yet.
     pub knows_users: bool,
-    /// Its agent creates an account for each keyspace, and grants rights on tables.
+    /// The agent creates an account for each keyspace, and grants rights on tables.
     pub has_keyspace_accounts: bool,
     pub atomic_commits: crate::wire::AtomicCommits,
-    /// Tables of other engines than InnoDB, whose rows copies lack, as `schema.table (ENGINE)`; the first few.
+    /// The first few non-InnoDB tables, whose rows a clone does not copy, as `schema.table (ENGINE)`.
     pub not_copied: Vec<String>,
-    /// Its data are a copy that lacks rows of these.
+    /// The tablet's data is a clone that lacks rows of the tables in `not_copied`.
     pub lacks_rows: bool,
-    /// The first few tables in which a check has found other rows than the primary's.
+    /// The first few tables in which a check found rows that differ from the primary's.
     pub differing_tables: Vec<String>,
-    /// Its host has no processor time to give: whoever is late there may be well.
+    /// The host is short of CPU time, so a process that responds late there may still be healthy.
     pub starved: bool,
     /// The queue with the longest wait. None if there is none, and from agents that do not look.
     /// It must not contain the text of statements, which may hold users' data.
     pub lock_queue: Option<Box<LockQueue>>,
-    /// None unless it follows an old server, or has yet to leave one.
+    /// The progress of following an external server. `None` unless the tablet follows one or has yet to stop doing so.
     pub followed: Option<Followed>,
     /// None until the agent is given tasks.
     pub tasks: Option<Box<TaskReports>>,
@@ -292,7 +295,7 @@ impl Report {
         }
     }
 
-    /// Whether what was written last to mysqld's disk did not arrive there.
+    /// Whether the last test write to mysqld's disk failed or stalled.
     pub fn has_bad_disk(&self) -> bool {
         self.disk_probe
             .as_ref()

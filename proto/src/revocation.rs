@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 const ID_DIGITS: usize = 32;
 
-/// Names a certificate's key or a console link: 32 hex digits in lower case.
+/// Identifies a certificate's key or a console link, as 32 lowercase hex digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RevokedId(String);
 
@@ -35,9 +35,9 @@ impl FromStr for RevokedId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revocation {
     pub id: RevokedId,
-    /// For a console link: the time by which it has expired. None: a certificate.
+    /// For a console link, the time by which it has expired. `None` for a certificate.
     pub link_ends_unix_ms: Option<u64>,
-    /// Such as `operator ann`. Empty if it is not known.
+    /// The holder of the certificate or link, such as `operator ann`. Empty if unknown.
     pub holder: String,
     pub reason: String,
     pub revoked_unix_ms: u64,
@@ -49,7 +49,7 @@ impl Revocation {
     }
 }
 
-/// As in `certificate 0123... of operator ann`.
+/// Prints, for example, `certificate 0123... of operator ann`.
 impl fmt::Display for Revocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.is_link() {

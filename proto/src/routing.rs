@@ -20,15 +20,15 @@ use crate::{
     wire::WorkflowRoute,
 };
 
-/// Orders snapshots: first by what was committed, then by what the leader saw since.
+/// The version of a routing snapshot. Versions are ordered by committed revision, then by health changes seen since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoutingVersion {
     pub revision: Revision,
-    /// Counts changes of health under one revision.
+    /// The number of health changes within this revision.
     pub health: u64,
 }
 
-/// A shard and where it lives.
+/// A shard, with its replica set and schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardRoute {
     pub range: KeyRange,
@@ -42,18 +42,18 @@ pub struct ShardRoute {
 pub struct KeyspaceRoute {
     pub name: KeyspaceName,
     pub shards: Vec<ShardRoute>,
-    /// How tables lie in the shards, as JSON in the words of Vitess. None: the keyspace is not sharded.
+    /// The vschema, as JSON in Vitess' format. `None` if the keyspace is not sharded.
     pub vschema: Option<String>,
-    /// The routing rules for names of this keyspace, as a vschema of Vitess that has nothing else.
+    /// The routing rules for this keyspace's table names, as a Vitess vschema that contains nothing else.
     pub routing_rules: Option<String>,
     pub workflows: Vec<WorkflowRoute>,
-    /// The newest switches of moves, oldest first.
+    /// The most recent switches of this keyspace's moves, oldest first.
     pub handovers: Vec<Handover>,
-    /// The newest switch of a schema change or a sharding.
+    /// The most recent switch of a schema change or sharding workflow.
     pub last_switch: Option<crate::wire::WorkflowSwitch>,
-    /// As in its record.
+    /// Copied from the keyspace's record.
     pub online_ddl: bool,
-    /// As in its record.
+    /// Copied from the keyspace's record.
     pub transaction_mode: Option<crate::atomic_commit::TransactionMode>,
 }
 
@@ -63,12 +63,12 @@ impl KeyspaceRoute {
         self.workflows.iter().any(|it| it.holds)
     }
 
-    /// Whether a move is switching, of some shards or of all.
+    /// Whether a move of some or all shards is currently switching.
     pub fn is_handing_over(&self) -> bool {
         self.moving().is_some_and(|it| it.holds || it.holds_moving)
     }
 
-    /// The unfinished move of some of its shards.
+    /// The unfinished workflow that moves some of this keyspace's shards, if any.
     pub fn moving(&self) -> Option<&WorkflowRoute> {
         self.workflows
             .iter()
@@ -88,7 +88,7 @@ impl KeyspaceRoute {
         self.workflows.iter().any(|it| it.in_doubt)
     }
 
-    /// Whether a workflow can switch it to other shards, or give some of its tables to another keyspace.
+    /// Whether a workflow can switch the keyspace to other shards, or move some of its tables to another keyspace.
     pub fn has_two_layouts(&self) -> bool {
         self.workflows
             .iter()
@@ -103,7 +103,8 @@ pub enum ServingState {
     Serving,
     /// The primary is being replaced: hold new statements and transactions.
     Moving,
-    /// It will be replaced soon, by one that has to catch up first: let new writes and transactions pass one by one.
+    /// The primary will soon be replaced by a candidate that must catch up first. Routers admit new writes and
+    /// transactions one at a time.
     Slowed,
 }
 
@@ -113,7 +114,7 @@ pub struct ReplicaRoute {
     pub alias: TabletAlias,
     pub kind: TabletKind,
     pub mysql: Endpoint,
-    /// Replicates without error, as last reported.
+    /// Whether the replica was replicating without errors at its last report.
     pub healthy: bool,
     pub lag_ms: Option<u64>,
 }
@@ -127,13 +128,13 @@ pub struct ReplicaSetRoute {
     /// None before the first primary and while one is being chosen.
     pub primary: Option<(TabletAlias, Endpoint)>,
     pub replicas: Vec<ReplicaRoute>,
-    /// Takes over soon, as primary of the next epoch: routers log in there before it does.
+    /// The tablet that will soon be primary of the next epoch. Routers connect to it in advance.
     pub candidate: Option<TabletAlias>,
-    /// Its servers know the users that the coordinators keep: routers log in there as who asks.
+    /// The servers have an account for each user in the topology, so routers log in as the client's own user.
     pub knows_users: bool,
-    /// Its servers have the accounts of [`User::of_keyspace`].
+    /// The replica set's servers have the accounts of [`User::of_keyspace`].
     pub has_keyspace_accounts: bool,
-    /// The epoch in which its data last went back in time, by a restore or an accepted loss; zero if they never did.
+    /// The epoch in which the data was last rewound by a restore or an accepted loss; zero if it never was.
     pub lineage: u64,
     pub atomic_commits: crate::wire::AtomicCommits,
 }
@@ -143,18 +144,17 @@ pub struct ReplicaSetRoute {
 pub struct RoutingSnapshot {
     pub cluster_id: String,
     pub version: RoutingVersion,
-    /// In order of their names.
+    /// Sorted by name.
     pub keyspaces: Vec<Arc<KeyspaceRoute>>,
-    /// In order of their names.
+    /// Sorted by name.
     pub replica_sets: Vec<Arc<ReplicaSetRoute>>,
-    /// In order of their names.
+    /// Sorted by name.
     pub users: Vec<Arc<User>>,
     /// The ids of revoked certificates, sorted.
     pub revoked: Arc<[String]>,
 }
 
 impl RoutingSnapshot {
-    /// The keyspace of that name.
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceRoute> {
         let found = self
             .keyspaces
@@ -168,13 +168,11 @@ impl RoutingSnapshot {
         set.is_some_and(|it| it.atomic_commits == crate::wire::AtomicCommits::Ready)
     }
 
-    /// The replica set of that name.
     pub fn replica_set(&self, name: &ReplicaSetName) -> Option<&ReplicaSetRoute> {
         let found = self.replica_sets.binary_search_by(|set| set.name.cmp(name));
         found.ok().map(|index| &*self.replica_sets[index])
     }
 
-    /// The user of that name.
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
         let found = self
             .users

@@ -22,10 +22,10 @@ pub enum JobKind {
     Install,
 }
 
-/// What an agent does beside its goal.
+/// An agent's backup, archive and restore work, which is separate from its goal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tasks {
-    /// Only grows. It is apart from the generation, so that a task never disturbs a failover.
+    /// The tasks' version, which only increases. It is separate from the generation, so tasks never disturb a failover.
     pub revision: u64,
     pub store: Store,
     pub lineage: u64,
@@ -33,7 +33,7 @@ pub struct Tasks {
     /// Absent while the replica set has no open primary.
     pub reign: Option<OpenEpoch>,
     pub archives: bool,
-    /// Set while the replica set has an archive: the agent purges binary logs, and only these transactions.
+    /// The archived transactions, if the replica set has an archive. The agent then purges binary logs of these only.
     pub archived: Option<GtidSet>,
     pub jobs: Vec<Job>,
 }
@@ -47,7 +47,7 @@ pub struct OpenEpoch {
     pub start_gtid: GtidSet,
 }
 
-/// Names one attempt at a job.
+/// Identifies one attempt at a job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobId {
     pub kind: JobKind,
@@ -56,7 +56,7 @@ pub struct JobId {
     pub attempt: u32,
 }
 
-/// A task that ends.
+/// A one-off task, such as a backup or a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub id: JobId,
@@ -65,7 +65,7 @@ pub struct Job {
     pub point: Option<RestorePoint>,
     pub schemas: Vec<SchemaPair>,
     pub tables: Vec<String>,
-    /// None: the backups of the tablet's own replica set.
+    /// The backups to restore from. `None` means those of the tablet's own replica set.
     pub source: Option<BackupSource>,
 }
 
@@ -76,45 +76,46 @@ pub struct BackupSource {
     pub store: Store,
 }
 
-/// How far a job is. It has ended once it has `copy`, `restored` or `problem`.
+/// The progress of a job. The job has ended once `copy`, `restored` or `problem` is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobReport {
     pub id: JobId,
     pub step: String,
     pub done: u64,
-    /// 0 where it is not known.
+    /// The total amount of work, or 0 if it is unknown.
     pub total: u64,
     pub copy: Option<CopyFacts>,
     pub restored: Option<RestoreFacts>,
     pub problem: Option<TaskProblem>,
 }
 
-/// How far the archive is.
+/// The progress of the binary log archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveReport {
     pub epoch: Epoch,
     pub archived: GtidSet,
-    /// The store has everything that was committed until then; 0 where it is not known.
+    /// The store has every transaction committed up to this time; 0 if unknown.
     pub fresh_ms: u64,
     pub spool_bytes: u64,
-    /// Purged at the primary before they were archived.
+    /// Transactions that the primary purged before they were archived.
     pub gap: GtidSet,
     pub diverged: bool,
     pub problem: Option<String>,
 }
 
-/// What an agent says of its tasks.
+/// An agent's report on its tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskReports {
     pub revision: u64,
     pub archive: Option<ArchiveReport>,
     pub jobs: Vec<JobReport>,
-    /// The agent purges binary logs before their time.
+    /// The agent is purging binary logs early, because disk space is low.
     pub short_of_space: bool,
 }
 
 impl OpenEpoch {
-    /// The epoch before this one, and what was kept of it. A set that began again without data must not void the archive of its past.
+    /// The previous epoch, and the transactions kept from it. `None` if the set restarted without data, which must not
+    /// invalidate its archive.
     pub fn ended(&self) -> Option<(u64, GtidSet)> {
         let before = self.epoch.0.saturating_sub(1);
         (!self.start_gtid.is_empty()).then(|| (before, self.start_gtid.clone()))
@@ -122,7 +123,7 @@ impl OpenEpoch {
 }
 
 impl JobReport {
-    /// Of a job that has just begun.
+    /// The report of a job that has just started.
     pub fn begun(id: JobId) -> Self {
         Self {
             id,

@@ -1,9 +1,9 @@
 //! Helpers for reading text files that people edit, and for printing numbers and durations in readable form.
 
-/// What editors on Windows put in front of a text.
+/// The byte order mark, which Windows editors put at the start of a file.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// The text of a file without that mark.
+/// Strips a leading byte order mark.
 pub fn unmarked(text: &str) -> &str {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
 }
@@ -25,7 +25,8 @@ pub fn options(text: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     })
 }
 
-/// MySQL begins a comment at any `#` outside quotes. Here it needs a blank before it, because passwords with a bare `#` have always worked.
+/// Strips a comment. Unlike in MySQL, `#` starts one only after white space, because passwords with an unquoted `#`
+/// have always worked here.
 fn uncommented(line: &str) -> &str {
     let (mut quote, mut before) = (None, ' ');
     for (at, letter) in line.char_indices() {
@@ -40,7 +41,7 @@ fn uncommented(line: &str) -> &str {
     line.trim()
 }
 
-/// The number of the line in which a byte stands, from 1.
+/// The line number, counted from 1, of a byte offset.
 pub fn line_of(text: &str, offset: usize) -> usize {
     1 + text
         .bytes()
@@ -49,7 +50,7 @@ pub fn line_of(text: &str, offset: usize) -> usize {
         .count()
 }
 
-/// A mistake of the form `section.key: what` in a TOML file, with the key's line if it stands there plainly.
+/// Appends the key's line number to an error of the form `section.key: message`, if a simple search finds it in `toml`.
 pub fn with_line(mistake: &str, toml: &str) -> String {
     let wanted = mistake.split(':').next().unwrap_or_default();
     let mut section = String::new();
@@ -67,7 +68,7 @@ pub fn with_line(mistake: &str, toml: &str) -> String {
     }
 }
 
-/// A duration as people say it.
+/// Formats a duration in ms, s, min or h.
 pub fn duration_text(milliseconds: u64) -> String {
     match milliseconds {
         0..1_000 => format!("{milliseconds} ms"),
@@ -77,7 +78,7 @@ pub fn duration_text(milliseconds: u64) -> String {
     }
 }
 
-/// The time of a statement, with a unit that suits it.
+/// Formats a statement's duration in us, ms or s.
 pub fn microseconds_text(microseconds: u64) -> String {
     match microseconds {
         0..1_000 => format!("{microseconds} us"),
@@ -90,13 +91,13 @@ pub fn microseconds_text(microseconds: u64) -> String {
     }
 }
 
-/// How often something happens in a second: only small rates have a fraction.
+/// Formats a rate per second. Only rates below 10 get a decimal place.
 pub fn rate_text(per_s: f64) -> String {
     let digits = usize::from(per_s > 0.0 && per_s < 10.0);
     format!("{per_s:.digits$}")
 }
 
-/// 80403 is 8.4.3.
+/// Formats a MySQL version number, for example 80403 as 8.4.3.
 pub fn version_text(number: u32) -> String {
     format!(
         "{}.{}.{}",
@@ -106,7 +107,7 @@ pub fn version_text(number: u32) -> String {
     )
 }
 
-/// A size in the unit that fits it.
+/// Formats a size in a suitable unit, from B to TiB.
 pub fn bytes_text(bytes: u64) -> String {
     let power = (bytes.max(1).ilog2() / 10).min(4);
     let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
@@ -116,7 +117,7 @@ pub fn bytes_text(bytes: u64) -> String {
     )
 }
 
-/// A value or a dash.
+/// Formats a value, or `-` if it is missing or empty.
 pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value
         .map(|value| value.to_string())
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_are_read_as_people_save_them() {
+    fn option_files_may_have_a_byte_order_mark_comments_and_any_line_ending() {
         let text = "\u{feff}a=1\r\n# b = 2\n[client] # for vtctl\rc = x#y # new\nd = 'x # y' # new\ne=\"it's=\"\nflag";
         assert_eq!(
             Vec::from_iter(options(text)),
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_gets_the_line_of_its_key() {
+    fn a_toml_error_gets_the_line_number_of_its_key() {
         let toml = "port = 1\n# kind = 1\n[mysqld]\n  port=\"a\"\n[extra]\n";
         for (mistake, line) in [
             ("port: no", " (line 1)"),

@@ -10,12 +10,12 @@ use crate::{
     keyrange::KeyRange,
 };
 
-/// Tablets of one replica set: each has an account on every other, and keeps a connection to the primary.
+/// The maximum number of tablets in a replica set. Each has an account on all others and a connection to the primary.
 pub const TABLETS_OF_A_SET_MAX: usize = 64;
 /// How many finished epochs a replica set remembers for the return of an old primary.
 pub const HISTORY_EPOCHS_MAX: usize = 64;
 
-/// A failure zone.
+/// A group of hosts that may fail together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
     pub name: CellName,
@@ -27,7 +27,7 @@ pub struct Keyspace {
     pub name: KeyspaceName,
     /// An ALTER TABLE that a client sends to a router runs as a workflow if its table is large.
     pub online_ddl: bool,
-    /// None: commits are atomic if all their replica sets can do that.
+    /// The commit mode. With `None`, a commit is atomic if all its replica sets support that.
     pub transaction_mode: Option<crate::atomic_commit::TransactionMode>,
 }
 
@@ -50,13 +50,13 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// The MySQL schema that holds its rows.
+    /// The MySQL schema that holds the shard's rows.
     pub fn schema_name(&self) -> String {
         self.range.schema_name(&self.keyspace)
     }
 }
 
-/// What a tablet is for; who is primary stands in its replica set.
+/// Whether a tablet may become primary. The current primary is recorded in the replica set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TabletKind {
     /// May be promoted.
@@ -78,24 +78,24 @@ pub struct Tablet {
     pub alias: TabletAlias,
     pub kind: TabletKind,
     pub replica_set: ReplicaSetName,
-    /// Where its mysqld listens.
+    /// The address of the tablet's mysqld.
     pub mysql: Endpoint,
-    /// Where its agent's router listens, for people who look for one.
+    /// The address of the agent's router, for operators who need to find one.
     pub router: Option<Endpoint>,
 }
 
 /// MySQL's limit for names of accounts.
 const ACCOUNT_LENGTH_MAX: usize = 32;
 
-/// The account with which a tablet replicates, on every other tablet of its replica set. At another address it has another one: a machine may
-/// take the alias of one whose mysqld lives on and would acknowledge.
+/// The name of a tablet's replication account on the other tablets of its set. It depends on the address too, because a
+/// new host may take over the alias of one whose mysqld is still running and would acknowledge writes.
 #[must_use]
 pub fn replication_user(alias: &TabletAlias, mysql: &Endpoint) -> String {
     let place = crc32fast::hash(format!("{}:{}", mysql.host, mysql.port).as_bytes());
     let name = format!("{REPLICATION_USERS}{alias}_{place:08x}");
     match name.len() <= ACCOUNT_LENGTH_MAX {
         true => name,
-        // Two tablets with one uid have different server ids.
+        // The short form is still unique: two tablets with the same uid have different server ids.
         false => format!(
             "{REPLICATION_USERS}{}{:08x}{place:08x}",
             alias.uid(),
@@ -104,19 +104,19 @@ pub fn replication_user(alias: &TabletAlias, mysql: &Endpoint) -> String {
     }
 }
 
-/// What the names of these accounts begin with.
+/// The prefix of the names of replication accounts.
 pub const REPLICATION_USERS: &str = "vtr_";
 
-/// What makes a write safe.
+/// The durability policy: what must happen before a write is confirmed to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Each OK means that `acks` (>= 1) ackers have the write in a relay log file; with `cross_cell` they live outside the primary's
-    /// cell.
+    /// A client gets its OK only when `acks` (at least 1) ackers have the write in a relay log file. With `cross_cell`,
+    /// they must be outside the primary's cell.
     SemiSync { acks: u32, cross_cell: bool },
 }
 
 impl Durability {
-    /// The number of acknowledgements behind each OK: k.
+    /// The number of acknowledgements (k) that each write needs.
     pub fn acks(self) -> u32 {
         let Durability::SemiSync { acks, .. } = self;
         acks
@@ -129,31 +129,31 @@ impl Durability {
     }
 }
 
-/// Where a replica set stands. `docs/internals/failover-table.md` draws the transitions.
+/// The phase of a replica set. `docs/internals/failover-table.md` shows the transitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// No primary yet: tablets are gathering.
+    /// There is no primary yet; the first tablets are registering.
     Forming,
     /// The primary of this epoch is open, or may be restarted in place.
     Stable,
-    /// A planned switchover is under way in the old epoch; it can be taken back. Writes are slowed until the candidate has
-    /// applied almost all, then they are held.
+    /// A planned switchover is in progress in the old epoch, and can still be rolled back. Writes are slowed until the
+    /// candidate has nearly caught up, and are then held.
     Switching { candidate: TabletAlias, holds: bool },
-    /// The epoch before this one is being revoked; nobody is primary of this one yet.
+    /// The previous epoch is being revoked, and this epoch has no primary yet.
     Revoking {
         previous: TabletAlias,
         reason: Reason,
     },
-    /// `primary` of this epoch is chosen for good and is not open yet.
+    /// This epoch's `primary` is irrevocably chosen, but does not accept writes yet.
     Establishing,
 }
 
 /// Why an epoch is revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The record comes from a copy of the topology, and its epoch is not yet above every promise.
+    /// The record was restored from a topology backup, and its epoch is not yet above all that tablets have promised.
     Restored,
-    /// Anything else, for people.
+    /// Any other reason, as text for operators.
     Told(String),
 }
 
@@ -184,25 +184,25 @@ impl fmt::Display for Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
     pub set: ReplicaSetName,
-    /// By the leader's clock.
+    /// When the hold ends, by the leader's clock.
     pub until_unix_ms: u64,
     pub reason: String,
 }
 
-/// How an epoch ended: what a returning tablet compares itself with.
+/// How an epoch ended. A tablet that rejoins compares its transactions with this.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishedEpoch {
     pub epoch: Epoch,
     pub primary: TabletAlias,
-    /// Everything that was kept of it: the start of the following epoch.
+    /// The transactions that were kept from this epoch, which are the next epoch's starting GTID set.
     pub kept: GtidSet,
 }
 
-/// An acker that is lost and on its way out of the set of ackers; until it is out, it counts like any other.
+/// A lost acker that is being removed from the ackers. Until it is removed, it counts like any other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaving {
     pub acker: TabletAlias,
-    /// It has proven that it acknowledges nothing any more. What is acknowledged from here on, others have.
+    /// The acker has proven that it stopped acknowledging, so other ackers have every write acknowledged from now on.
     pub silent: bool,
 }
 
@@ -212,28 +212,28 @@ pub struct ReplicaSet {
     pub name: ReplicaSetName,
     pub epoch: Epoch,
     pub phase: Phase,
-    /// Set from the first establishing on; in `Revoking` nobody.
+    /// The primary. It is `None` before the first `Establishing` phase, and during `Revoking`.
     pub primary: Option<TabletAlias>,
     pub durability: Durability,
-    /// Who may acknowledge: E. Never stronger than what mysqld enforces.
+    /// The tablets that may acknowledge writes (E). This never claims a stronger guarantee than mysqld enforces.
     pub ackers: BTreeSet<TabletAlias>,
     /// The GTID set at which the epoch begins.
     pub start_gtid: GtidSet,
-    /// The life of the primary's mysqld whose exit is answered by a restart in place.
+    /// The incarnation of the primary's mysqld whose exit is handled by a restart in place.
     pub restart_after: Option<Incarnation>,
-    /// Who of the ackers is being taken out; only while the set is stable.
+    /// The acker that is being removed. Only set while the replica set is stable.
     pub leaving: Option<Leaving>,
-    /// A stricter policy that is on its way; ordered only while the set is stable.
+    /// A pending increase of the acknowledgements. It is `ordered` only while the replica set is stable.
     pub raising: Option<Raising>,
-    /// Whom the primary is to refuse: their accounts there are locked and no connection is left, until they have stopped by an order on
-    /// their own disk. Who of them is no acker has provably acknowledged nothing since.
+    /// Tablets whose accounts the primary must lock and disconnect, until they have stopped replicating under a goal
+    /// saved on their own disk. Any of them that is not an acker has provably acknowledged nothing since.
     pub locked_out: BTreeSet<TabletAlias>,
-    /// How many ackers of this epoch, or of the one that is revoked, were deleted and their loss accepted. Nobody waits for them, and as
-    /// many of the others are asked as before.
+    /// How many ackers of this epoch, or of the revoked one, were deleted with their loss accepted. A failover does not
+    /// wait for them, but needs answers from as many of the others as before.
     pub given_up: u32,
     /// The uuid of the server that writes in this epoch, or wrote in the one that is revoked.
     pub writer: Option<String>,
-    /// Oldest first, at most [`HISTORY_EPOCHS_MAX`].
+    /// The finished epochs, oldest first, at most [`HISTORY_EPOCHS_MAX`].
     pub history: Vec<FinishedEpoch>,
 }
 
@@ -258,7 +258,8 @@ impl ReplicaSet {
         }
     }
 
-    /// This record without the steps that are taken only while a set is stable.
+    /// This record with its acker removal and its increase of acknowledgements suspended. Both run only while the set
+    /// is stable.
     pub fn without_steps(&self) -> Self {
         let raising = self.raising.map(|raising| Raising {
             ordered: false,
@@ -282,13 +283,13 @@ pub struct VschemaTable {
 }
 
 impl VschemaTable {
-    /// Under this name stands what a vschema says besides its tables. No table can be called so: names do not end with a blank.
+    /// The pseudo-table name for the vschema's keyspace-wide settings. No real table name can end in a space.
     pub const BESIDES: &str = "keyspace ";
-    /// Under this name stand the routing rules for names of the keyspace.
+    /// The pseudo-table name for the keyspace's routing rules.
     pub const RULES: &str = "rules ";
 }
 
-/// How far a schema change is.
+/// The status of a schema change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaChangeStatus {
     Pending,
@@ -305,46 +306,46 @@ pub struct SchemaChange {
     pub status: SchemaChangeStatus,
 }
 
-/// Whether a coordinator is to be in the group.
+/// Whether a coordinator should be a member of the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It is to vote, as soon as it has caught up.
+    /// The coordinator should become a voter as soon as it has caught up.
     Voter,
-    /// It is to go; its record goes when it has.
+    /// The coordinator should leave the group. Its record is deleted once it has left.
     Leaving,
 }
 
-/// One member of the coordinators' group, as it should be.
+/// The desired membership of one coordinator in the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coordinator {
-    /// Never used again, also when it is gone.
+    /// The member id. It is never reused, even after the coordinator is removed.
     pub id: u64,
-    /// Where it serves gRPC, as host:port.
+    /// The coordinator's gRPC address, as host:port.
     pub address: String,
-    /// The data directory in which it lives and has voted; empty until it joined.
+    /// The id of the data directory with which the coordinator has voted. Empty until it has joined.
     pub directory_id: String,
     pub standing: Standing,
-    /// The highest format of log entries and snapshots that it understands; 0 until it said so.
+    /// The highest format of log entries and snapshots that the coordinator supports; 0 until it has reported one.
     pub formats: u32,
 }
 
-/// A tablet whose host is to be maintained: it gives up being primary, and becomes it only where nobody else can.
+/// A tablet whose host is due for maintenance. It stops being primary, and is promoted only if no other tablet can be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drain {
     pub alias: TabletAlias,
 }
 
-/// One entry of the audit: what was decided, about whom, on what evidence.
+/// One entry of the audit log: a decision, its subject and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEvent {
-    /// Wall-clock time of the proposing leader, for people only.
+    /// The wall-clock time of the leader that proposed the event. It is for display only.
     pub time_unix_ms: u64,
     /// The word of a [`crate::audit::EventKind`], as in `failover.revoke`.
     pub kind: String,
-    /// The record it is about, as in `replica-set/rs-1`.
+    /// The record that the event is about, such as `replica-set/rs-1`.
     pub subject: String,
     pub message: String,
-    /// What was known, as name and value, in the order it was gathered.
+    /// The facts behind the decision, as name and value, in the order in which they were gathered.
     pub evidence: Vec<(String, String)>,
 }
 
@@ -353,7 +354,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_tablet_has_an_account_of_its_own_that_mysql_takes() {
+    fn replication_account_names_are_unique_and_fit_mysqls_limit() {
         let user = |alias: &str, port| {
             let host = "db1".to_owned();
             replication_user(&alias.parse().unwrap(), &Endpoint { host, port })

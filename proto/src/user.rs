@@ -9,26 +9,26 @@ use crate::{
     ids::{KeyspaceName, NameError, UserName},
 };
 
-/// Vitrail's own accounts at the servers.
+/// Vitrail's own accounts on the MySQL servers.
 const INTERNAL_USERS: [&str; 5] = ["vt_admin", "vt_app", "vt_clone", "vt_restore", STREAM_USER];
-/// What the names of the replication accounts and of MySQL's own accounts begin with.
+/// The name prefixes of the replication accounts and of MySQL's own accounts.
 const INTERNAL_PREFIXES: [&str; 2] = ["vtr_", "mysql."];
-/// What the name of a keyspace's account begins with. A part of the keyspace's name and 16 hexadecimal digits follow.
+/// The name prefix of a keyspace's account. Part of the keyspace's name and 16 hexadecimal digits follow.
 const KEYSPACE_ACCOUNT_PREFIX: &str = "vtk_";
-/// MySQL's limit, in characters.
+/// MySQL's length limit for a table name, in characters.
 const TABLE_NAME_LENGTH_MAX: usize = 64;
 
-/// What a server keeps of a password. Whoever has it and hears a login can log in himself: as secret as the password.
+/// The stored hashes of a password. They are just as secret: anyone who has them and captures a login can log in.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PasswordHashes {
-    /// `SHA1(SHA1(password))`, as `mysql_native_password` has it.
+    /// `SHA1(SHA1(password))`, as used by `mysql_native_password`.
     pub native: [u8; 20],
-    /// `SHA256(SHA256(password))`, as the fast way of `caching_sha2_password` has it.
+    /// `SHA256(SHA256(password))`, as used by the fast path of `caching_sha2_password`.
     pub sha2: [u8; 32],
 }
 
 impl PasswordHashes {
-    /// What tools are shown: nobody's.
+    /// The placeholder that tools see instead of real hashes. It matches no password.
     pub const HIDDEN: Self = Self {
         native: [0; 20],
         sha2: [0; 32],
@@ -41,19 +41,21 @@ impl fmt::Debug for PasswordHashes {
     }
 }
 
-/// What may be done.
+/// A set of privileges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     pub read: bool,
     pub write: bool,
     pub ddl: bool,
-    /// To read the binary log. It never stands without `read`, for routers of the first version refuse a grant without a right they know.
+    /// Allows reading the binary log. It always comes with `read`, because first-version routers refuse a grant with no
+    /// right that they know.
     pub stream: bool,
-    /// Everything else there, and all of the above; everywhere also to see and end what others run.
+    /// Includes all other rights in the same place. If granted for all keyspaces, it also allows seeing and killing
+    /// other users' sessions.
     pub admin: bool,
 }
 
-/// The words, in the order in which they are shown.
+/// The names of the rights, in display order.
 const WORDS: [(&str, Rights); 5] = [
     (
         "read",
@@ -100,7 +102,7 @@ impl Rights {
         stream: false,
         admin: false,
     };
-    /// `admin` includes `stream`, so this needs no newer format.
+    /// All rights. `stream` is left unset, as `admin` includes it and setting it would need a newer storage format.
     pub const ALL: Self = Self {
         read: true,
         write: true,
@@ -109,7 +111,7 @@ impl Rights {
         admin: true,
     };
 
-    /// These and those.
+    /// The union of both sets of rights.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
@@ -121,7 +123,7 @@ impl Rights {
         }
     }
 
-    /// These without those.
+    /// These rights, minus those in `other`.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         Self {
@@ -133,14 +135,14 @@ impl Rights {
         }
     }
 
-    /// Whether they suffice for what needs `needed`.
+    /// Whether these rights include `needed`. `admin` includes everything.
     #[must_use]
     pub fn allow(self, needed: Self) -> bool {
         self.admin || needed.without(self) == Self::NONE
     }
 }
 
-/// As in `read,write`; nothing of nothing.
+/// Prints, for example, `read,write`, or an empty string if there are no rights.
 impl fmt::Display for Rights {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let has = |right: Rights| right.without(*self) == Self::NONE;
@@ -171,10 +173,10 @@ impl FromStr for Rights {
     }
 }
 
-/// Where rights hold.
+/// The scope of a grant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GrantScope {
-    /// In every keyspace, also in those that come later.
+    /// All keyspaces, including those created later.
     Everywhere,
     Keyspace(KeyspaceName),
     /// A table or view, in every shard. These sort last.
@@ -197,7 +199,7 @@ impl GrantScope {
     }
 }
 
-/// Fails unless MySQL can grant on a table of this name. A GRANT that fails would keep its user from logging in.
+/// Fails unless MySQL accepts this table name in a GRANT. A failing GRANT would prevent the user from logging in.
 pub fn check_table_name(name: &str) -> Result<(), NameError> {
     let reason = if name.is_empty() {
         "it is empty"
@@ -247,19 +249,20 @@ impl FromStr for GrantScope {
 pub struct User {
     pub name: UserName,
     pub password: PasswordHashes,
-    /// Without places where there is no right.
+    /// The user's rights by place. Places without any right have no entry.
     pub grants: BTreeMap<GrantScope, Rights>,
-    /// Connections to one router at a time.
+    /// The maximum number of concurrent connections to one router.
     pub connections_max: Option<u32>,
-    /// Statements through one router in a second.
+    /// The maximum number of statements per second through one router.
     pub statements_per_second_max: Option<u32>,
-    /// What it must show besides its password; `None`: nothing.
+    /// The client certificate that the user must present in addition to the password, if any.
     pub certificate: Option<Certificate>,
 }
 
 impl User {
-    /// The account with which routers read a keyspace's tables and update its AUTO_INCREMENT counters. The keyspace's users
-    /// can replace those tables by views, which would run with that account's privileges. So it has none elsewhere.
+    /// The account with which routers read a keyspace's tables and update its AUTO_INCREMENT counters. It has no
+    /// privileges in other keyspaces, as users could replace those tables by views, which would run with its
+    /// privileges.
     #[must_use]
     pub fn of_keyspace(keyspace: &KeyspaceName) -> Self {
         let digest = Sha256::digest(keyspace.as_str());
@@ -279,7 +282,7 @@ impl User {
         }
     }
 
-    /// What it may do with every table of a keyspace.
+    /// The rights that the user has on every table of a keyspace.
     #[must_use]
     pub fn rights_in(&self, keyspace: &str) -> Rights {
         let is_here = |place: &GrantScope| match place {
@@ -291,14 +294,14 @@ impl User {
         here.fold(Rights::NONE, |all, (_, rights)| all.with(*rights))
     }
 
-    /// What it may do with at least one table of a keyspace.
+    /// The rights that the user has on at least one table of a keyspace.
     #[must_use]
     pub fn rights_within(&self, keyspace: &str) -> Rights {
         let tables = self.table_grants(keyspace);
         tables.fold(self.rights_in(keyspace), |all, it| all.with(it.1))
     }
 
-    /// The tables of a keyspace on which it has rights of their own.
+    /// The user's table-level grants in a keyspace.
     pub fn table_grants(&self, keyspace: &str) -> impl Iterator<Item = (&str, Rights)> {
         let all = self.grants.iter();
         all.filter_map(move |(place, rights)| match place {
@@ -317,20 +320,21 @@ impl User {
             .is_some_and(GrantScope::is_table)
     }
 
-    /// Whether it was granted `stream` anywhere.
+    /// Whether the user was granted `stream` anywhere.
     #[must_use]
     pub fn is_streamer(&self) -> bool {
         self.grants.values().any(|it| it.stream)
     }
 
-    /// What it may do in all keyspaces.
+    /// The rights that the user has in all keyspaces.
     #[must_use]
     pub fn rights_everywhere(&self) -> Rights {
         let everywhere = self.grants.get(&GrantScope::Everywhere);
         everywhere.copied().unwrap_or_default()
     }
 
-    /// Whether servers know it by its own name. The agents' accounts are not to be had by this.
+    /// Whether the user gets a MySQL account of the same name. Reserved names do not, so that no user can take over an
+    /// internal account.
     #[must_use]
     pub fn has_account(&self) -> bool {
         let name = self.name.as_str().to_ascii_lowercase();
@@ -342,7 +346,7 @@ impl User {
             && !INTERNAL_PREFIXES.iter().any(|it| name.starts_with(it))
     }
 
-    /// Stands for what it may do where: whoever knows the same grants finds the same number, in every version.
+    /// A checksum of the user's grants. The same grants must give the same number in every version.
     #[must_use]
     pub fn mark(&self) -> u32 {
         let mut sum = crc32fast::Hasher::new();
@@ -374,8 +378,8 @@ pub fn stream_password(secret: &str) -> String {
     server_password(secret, STREAM_USER, 0)
 }
 
-/// The password of a user's account at the servers, which routers find by the secret that they share with the agents. It changes with the user's
-/// rights: who gets in with it has the rights that it stands for, however late a server hears of them.
+/// The password of a user's MySQL account, derived from the secret that routers share with the agents. It changes with
+/// the user's rights, so a successful login always has the expected rights, even if a server learns of a change late.
 #[must_use]
 pub fn server_password(secret: &str, user: &str, mark: u32) -> String {
     let inner = Sha256::new()
@@ -389,7 +393,7 @@ pub fn server_password(secret: &str, user: &str, mark: u32) -> String {
         .chain_update(secret)
         .chain_update(inner)
         .finalize();
-    // Servers may ask for letters of both kinds, digits and others.
+    // A server's password policy may require upper and lower case, digits and special characters.
     outer.iter().fold("Vt-".to_owned(), |mut text, byte| {
         text.push_str(&format!("{byte:02x}"));
         text
@@ -401,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rights_are_words() {
+    fn rights_are_parsed_and_printed_as_comma_separated_words() {
         for text in ["read", "write", "read,write", "read,write,ddl,admin"] {
             assert_eq!(text.parse::<Rights>().unwrap().to_string(), text);
         }
@@ -419,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_suffice_or_do_not() {
+    fn rights_allow_only_what_they_include_and_admin_allows_everything() {
         let rights = |text: &str| text.parse::<Rights>().unwrap();
         for (held, needed, suffice) in [
             ("read", "read", true),
@@ -439,9 +443,9 @@ mod tests {
         assert!(Rights::NONE.allow(Rights::NONE));
     }
 
-    /// Agents and routers of different versions must find the same.
+    /// Agents and routers of different versions must compute the same values.
     #[test]
-    fn marks_and_passwords_stay_as_they_are() {
+    fn grant_checksums_and_derived_passwords_are_stable() {
         let user = |grants: &[(&str, &str)]| User {
             name: "app".parse().unwrap(),
             password: PasswordHashes::HIDDEN,
@@ -475,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn places_add_up() {
+    fn global_and_keyspace_grants_are_combined() {
         let user = User {
             name: "app".parse().unwrap(),
             password: PasswordHashes::HIDDEN,
@@ -512,7 +516,7 @@ mod tests {
         }
     }
 
-    /// Agents and routers of different versions must find the same name.
+    /// Agents and routers of different versions must compute the same name.
     #[test]
     fn each_keyspace_has_an_account_that_no_user_can_take() {
         let account = |name: &str| User::of_keyspace(&name.parse().unwrap());
@@ -526,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_in_no_text() {
+    fn debug_output_does_not_reveal_password_hashes() {
         let hashes = PasswordHashes {
             native: [0xAB; 20],
             sha2: [0xCD; 32],

@@ -17,16 +17,16 @@ use crate::{
     wire::{self, start_workflow_request::Kind as RequestedKind, workflow::Kind as WireKind},
 };
 
-/// The schemas that workflows create begin with this. No keyspace can have such a schema.
+/// The prefix of the schemas that workflows create. No keyspace can have such a schema.
 pub const SCHEMA_PREFIX: &str = "vitrail$";
-/// Begins the DDL of a workflow, so that readers of the binary log can tell it from an application's.
+/// The prefix of a workflow's DDL, so that readers of the binary log can distinguish it from an application's.
 pub const DDL_MARK: &str = "/* vitrail workflow ";
-/// Stands in the refusal of a unique key whose values repeat. Clients get that number.
+/// Marks the error for a unique key with duplicate values, so that clients get MySQL's error 1062.
 pub const DUPLICATE_MARK: &str = "(error 1062)";
-/// Begins the error of a workflow that keeps its old tables, because they may have rows that the new ones lack.
+/// The start of the error of a workflow that keeps its old tables, because they may have rows that the new ones lack.
 pub const UNVERIFIED: &str = "its switch has happened, but failed verification";
 
-/// The parts of a vschema, as table and JSON.
+/// The parts of a vschema, as pairs of table name and JSON.
 pub type VschemaParts = Vec<(String, String)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub struct Split {
     pub replica_set: Option<ReplicaSetName>,
 }
 
-/// `workflows.proto` describes the fields.
+/// The record of a workflow. `workflows.proto` describes the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workflow {
     pub id: u64,
@@ -119,14 +119,14 @@ impl Workflow {
             created_ms: now_ms,
             changed_ms: now_ms,
             switches: Vec::new(),
-            // The first comparison follows the copy without a request.
+            // The first comparison runs automatically after the copy.
             diff: 1,
             pace: Pace::Normal,
             label: String::new(),
         }
     }
 
-    /// What operators call it.
+    /// The name by which operators refer to the workflow.
     pub fn name(&self) -> String {
         match self.table() {
             _ if !self.label.is_empty() => self.label.clone(),
@@ -159,7 +159,7 @@ impl Workflow {
         }
     }
 
-    /// Whether it has or gets tables of this keyspace.
+    /// Whether the workflow belongs to this keyspace or moves tables into it.
     pub fn involves(&self, keyspace: &KeyspaceName) -> bool {
         let target = self.as_move().and_then(|it| it.to_keyspace.as_ref());
         self.keyspace == *keyspace || target == Some(keyspace)
@@ -191,7 +191,7 @@ impl Workflow {
     }
 }
 
-/// How far the copy or the comparison is, for people. Empty in other states.
+/// Formats the progress of the copy or the comparison. Empty in other states.
 pub fn progress_text(view: &wire::WorkflowView) -> String {
     let is_counted = matches!(
         view.state(),
@@ -292,7 +292,7 @@ impl TryFrom<RequestedKind> for Kind {
             RequestedKind::AlterTable(it) => WireKind::AlterTable(it),
             RequestedKind::ShardKeyspace(it) => WireKind::ShardKeyspace(it),
             RequestedKind::MoveShards(mut it) => {
-                // The draft finds out where the shards are.
+                // These are placeholders: `draft` looks up the replica set that has the shards.
                 if !it.to_keyspace.is_empty() {
                     "unknown".clone_into(&mut it.to);
                 }
@@ -385,23 +385,23 @@ impl TryFrom<wire::Workflow> for Workflow {
     }
 }
 
-/// What the comment before a workflow's DDL says.
+/// The kind of a workflow's DDL, as recorded in its leading comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// It concerns only tables that applications do not use.
+    /// The DDL affects only tables that applications do not use.
     Internal,
     /// The switch of a keyspace's layout, or of a schema change that no single statement describes.
     Switch,
     /// The switch to shards that were split or merged, and have the same tables.
     Split,
-    /// It makes the copy writable that a move has left of this schema, in order to drop it or to move the shard back.
+    /// The DDL makes the old copy that a move left of this schema writable, to drop it or to move the shard back.
     OldCopy { schema: String },
     /// A switch that has the effect of this statement in this schema.
     Alter { schema: String, statement: String },
 }
 
 impl Mark {
-    /// The comment. Texts are in hexadecimal, so that they cannot end it.
+    /// Builds the SQL comment for this mark. Texts are hex-encoded, so that they cannot close the comment.
     pub fn comment(&self, id: u64) -> String {
         let hex = |text: &str| {
             let digits = String::from_iter(text.bytes().map(|it| format!("{it:02x}")));
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_its_message() {
+    fn a_workflow_record_round_trips_through_protobuf() {
         let vschema = vec![("t".to_owned(), "{}".to_owned())];
         let sharding = Kind::ShardKeyspace(Sharding {
             shards: 4,

@@ -1,5 +1,5 @@
-//! The test bed for real processes: network namespaces as hosts and small filesystems as disks, all inside namespaces
-//! that disappear when the run ends. Needs root; leaves nothing behind.
+//! The fixture for tests of real processes: network namespaces as hosts and small filesystems as disks, all inside
+//! namespaces that disappear when the run ends. Needs root; leaves nothing behind.
 
 pub mod disk;
 pub mod leftovers;

@@ -24,16 +24,16 @@ pub mod verdict;
 
 /// Hosts with a coordinator and a tablet.
 pub const HOSTS: usize = 3;
-/// The host of the application, with a router alone.
+/// The application's host, which runs only a router.
 pub const FRONT: usize = HOSTS;
-/// Host numbers end here. Those after [`FRONT`] run only on a bed with a second replica set.
+/// The upper limit of host numbers. Hosts after [`FRONT`] run only in a test cluster with a second replica set.
 pub const HOSTS_MAX: usize = FRONT + 1 + HOSTS;
 /// The replica set of the hosts with a coordinator.
 pub const REPLICA_SET: &str = "main";
-/// What is written to.
+/// The keyspace that the writers use.
 pub const KEYSPACE: &str = "commerce";
 
-/// The replica sets of a bed. Only a sharded keyspace needs the second.
+/// The replica sets of a test cluster. Only a sharded keyspace needs the second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Set {
     Main,
@@ -50,7 +50,7 @@ impl Set {
         }
     }
 
-    /// The hosts of its tablets.
+    /// The hosts of this replica set's tablets.
     pub fn hosts(self) -> std::ops::Range<usize> {
         match self {
             Self::Main => 0..HOSTS,
@@ -59,7 +59,7 @@ impl Set {
     }
 }
 
-/// The tablet of a host.
+/// The alias of a host's tablet.
 pub fn alias(host: usize) -> String {
     format!("zone1-{}", 100 + host)
 }

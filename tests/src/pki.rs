@@ -9,17 +9,17 @@ use rcgen::{
 };
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-/// Readable by their owner only.
+/// The file mode of private keys: readable only by their owner.
 const KEY_MODE: u32 = 0o600;
 
-/// What clients show, by their role.
+/// The TLS configuration of clients, by role.
 #[derive(Clone)]
 pub struct Credentials {
     pub operator: ClientTlsConfig,
     pub agent: ClientTlsConfig,
 }
 
-/// Makes them; those of members, each for its host, are written to files in the directory.
+/// Generates the certificates. Those of the members, one for each host, are written to files in `directory`.
 pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -46,7 +46,7 @@ pub fn make(directory: &Path, hosts: &[String]) -> anyhow::Result<Credentials> {
     })
 }
 
-/// Where certificate, key and CA of a member lie.
+/// The paths of a member's certificate, key and CA.
 pub fn paths(directory: &Path, member: usize) -> [std::path::PathBuf; 3] {
     let number = member + 1;
     ["certificate", "key", "ca"].map(|what| directory.join(format!("member{number}.{what}.pem")))

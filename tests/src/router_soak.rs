@@ -25,17 +25,17 @@ mod vandal;
 mod visit;
 
 pub const KEYSPACE: &str = "commerce";
-/// Sessions at once on each router.
+/// The number of concurrent sessions on each router.
 const VISITORS_PER_ROUTER: usize = 16;
-/// Between two looks at what is used.
+/// The interval between two samples of resource use.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// Whoever left has been let go of by then, on servers as well.
+/// Disconnected sessions must have been released within this time, on the servers too.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 const SETTLE_PAUSE: Duration = Duration::from_millis(500);
-/// Things that were wrong and are kept word for word.
+/// The most failure messages that are kept in full.
 const WRONG_MAX: usize = 20;
 
-/// What happened so far, counted by everybody.
+/// The counters that all sessions share.
 #[derive(Clone, Debug, Default)]
 pub struct Log(Arc<Mutex<Counts>>);
 
@@ -70,21 +70,21 @@ impl Log {
     }
 }
 
-/// What came of it.
+/// The result of a soak run.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub seed: u64,
     pub seconds: u64,
-    /// What sessions and vandals did, by its name.
+    /// How often each session action and each injected fault occurred, by name.
     pub done: BTreeMap<&'static str, u64>,
-    /// Errors that clients were given and may be given, by their number.
+    /// How often clients got each permitted error, by error code.
     pub errors: BTreeMap<u16, u64>,
     pub usage: Vec<usage::UsageSample>,
     pub wrong_count: u64,
     pub wrong: Vec<String>,
 }
 
-/// A cluster of its own under clients for so long.
+/// Runs the soak test on a new cluster for `seconds`.
 pub async fn run(seed: u64, seconds: u64) -> anyhow::Result<Report> {
     let cluster = LocalCluster::up(Shape::OneSet).await?;
     let create = ["keyspace", "create", KEYSPACE, "--replica-set", REPLICA_SET];
@@ -92,7 +92,7 @@ pub async fn run(seed: u64, seconds: u64) -> anyhow::Result<Report> {
     run_on(&cluster, seed, seconds).await
 }
 
-/// The same on a cluster that has the keyspace.
+/// Runs the soak test on an existing cluster that has the keyspace.
 pub async fn run_on(cluster: &LocalCluster, seed: u64, seconds: u64) -> anyhow::Result<Report> {
     let logins = cluster.routers().await?;
     prepare(&logins).await?;
@@ -147,7 +147,7 @@ async fn prepare(logins: &[Login]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Everybody has left: routers list nobody but who asks.
+/// Waits, after all clients have disconnected, until each router lists only the session that queries it.
 async fn settle(logins: &[Login], log: &Log) -> anyhow::Result<()> {
     let deadline = Instant::now() + SETTLE_TIME_MAX;
     for login in logins {

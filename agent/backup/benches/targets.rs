@@ -18,12 +18,12 @@ use bed::{Bed, Running, mysqld};
 use tokio::{process::Command, time::sleep};
 use vt_store::{Moment, now_ms};
 
-/// With the table below, which zstd shrinks to a little more than a third.
+/// Rows per MiB of the benchmark's table, which zstd shrinks to a little more than a third.
 const ROWS_PER_MIB: u64 = 1000;
 const PAGE: usize = 16 << 10;
 const ARCHIVE_TIME: Duration = Duration::from_secs(10);
 
-/// For each line with its target: our figures and the peer's.
+/// Vitrail's measurements and those of the tool that it is compared with, by benchmark name and target.
 #[derive(Default)]
 struct Figures(BTreeMap<(&'static str, &'static str), [Vec<f64>; 2]>);
 
@@ -61,7 +61,7 @@ fn shell(bed: &Bed, line: &str) -> Command {
     command
 }
 
-/// Its seconds.
+/// Runs a shell command and returns how many seconds it took.
 async fn run(bed: &Bed, line: &str) -> f64 {
     let (status, seconds) = timed(shell(bed, line).status()).await;
     assert!(status.unwrap().success(), "{line}");
@@ -168,7 +168,7 @@ async fn second_copy(bed: &Bed, first: f64, figures: &mut Figures) {
     flush(bed).await;
     bed.take(bed.order("quiet")).await.unwrap();
     clone_local(bed, "copy-before").await;
-    // One row in each hundredth page.
+    // Changes one row in every hundredth page.
     bed.live
         .sql("UPDATE d.t SET n = n + 1 WHERE id % 1600 = 0")
         .await;
@@ -198,7 +198,7 @@ async fn second_copy(bed: &Bed, first: f64, figures: &mut Figures) {
     figures.add("T3 second backup, s / first", "0.6", seconds, first);
 }
 
-/// The writer is a procedure, so that this process does nothing but archive.
+/// The writes come from a stored procedure, so that this process does nothing but archive.
 async fn archive_and_roll(bed: &Bed, figures: &mut Figures) {
     let logs = bed.live.sql("FLUSH BINARY LOGS; SHOW BINARY LOGS").await;
     let log = logs.rsplit(' ').nth(2).unwrap();
@@ -254,7 +254,7 @@ async fn archive_and_roll(bed: &Bed, figures: &mut Figures) {
         .restore(Moment::Latest, "second", "copy-ours")
         .await
         .unwrap();
-    // Like ours, this server does not wait for its disk at a commit.
+    // Like the scratch server, this server does not flush to disk at each commit.
     let other = Running::start(&bed.path("copy")).await;
     let peer = run(
         bed,

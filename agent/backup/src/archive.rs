@@ -18,7 +18,7 @@ use crate::{
     server::Server,
 };
 
-/// Beyond it the archiver stops reading, and the primary's binary logs are the buffer.
+/// At this spool size the archiver stops reading, and the backlog stays in the primary's binary logs.
 pub const SPOOL_BYTES_MAX: u64 = 4 << 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -27,7 +27,7 @@ pub struct Archive {
     pub cluster_id: String,
     pub shelf: Shelf,
     pub epoch: u64,
-    /// Earlier epochs and what was kept of each. The last one is enough.
+    /// Earlier epochs, each with the GTIDs that were kept when it ended. The last one is enough.
     pub ended: Vec<(u64, GtidSet)>,
     /// The established primary of `epoch`. The account needs `REPLICATION SLAVE`.
     pub source: Server,
@@ -38,19 +38,19 @@ pub struct Archive {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveStatus {
     pub connected: bool,
-    /// The archive needs none of these from a binary log any more.
+    /// Transactions that the archive no longer needs from any binary log.
     pub archived: GtidSet,
-    /// The store has everything that was committed until then, but for write probes. It moves on while nobody writes. 0: not known yet.
+    /// The store has every commit up to this time, except heartbeat writes. Advances while idle too. 0: not known yet.
     pub fresh_ms: u64,
     pub spool_bytes: u64,
-    /// The primary had purged these before they were archived. Later moments need a new base copy.
+    /// Transactions that the primary purged before they were archived. Restoring past them needs a new backup.
     pub gap: GtidSet,
     pub problem: Option<String>,
 }
 
 type Status = watch::Sender<ArchiveStatus>;
 
-/// Shows a problem, and logs it once.
+/// Puts an error into the archiver's status, and logs it once.
 fn complain(status: &Status, error: &dyn std::fmt::Display) {
     let text = Some(error.to_string());
     if status.borrow().problem != text {
@@ -59,8 +59,8 @@ fn complain(status: &Status, error: &dyn std::fmt::Display) {
     }
 }
 
-/// Runs until it is dropped, and tries again whatever fails. It returns only where primary and archive contradict each other; the
-/// store then has a note of that, and the next call goes on.
+/// Archives until it is dropped, retrying after errors. Returns only if the primary and the archive have diverged; that
+/// is then recorded in the store, and the next call continues.
 pub async fn archive(config: &StoreConfig, order: &Archive, status: &Status) -> BackupError {
     loop {
         let Err(error) = Box::pin(go_on_from_the_store(config, order, status)).await;

@@ -22,20 +22,20 @@ use crate::{
     tables::{NEUTRAL_SESSION, Table},
 };
 
-/// Tables have such names until all of them are whole.
+/// The name prefix of restored tables until all of them are complete.
 const UNFINISHED: &str = "_vt_restoring_";
 
 #[derive(Clone, Debug)]
 pub struct Beside {
     pub plan: Plan,
     pub mysqld: Mysqld,
-    /// It is made and removed, with all that it holds.
+    /// A temporary folder, which is created and later removed with its contents.
     pub work_dir: PathBuf,
-    /// The primary. The rights of an application are enough.
+    /// The primary to restore into. An application user's privileges are enough.
     pub into: Server,
-    /// From which schema into which.
+    /// Pairs of source schema and target schema.
     pub schemas: Vec<(String, String)>,
-    /// Empty: all.
+    /// The tables to restore. Empty means all tables.
     pub tables: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ pub async fn restore_beside(
     progress: &Progress,
 ) -> Result<Restored> {
     let order = &order.with_stored_names().await?;
-    // What can be refused is refused before hours of fetching.
+    // Check for conflicts before the download, which can take hours.
     let mut present = Table::all(&mut order.into.connect().await?)
         .await?
         .into_iter();
@@ -70,7 +70,7 @@ pub async fn restore_beside(
         if copied.is_err()
             && let Ok(mut live) = order.into.connect().await
         {
-            // What cannot be dropped now, the next attempt drops.
+            // If the unfinished tables cannot be dropped now, the next attempt drops them.
             let _ = order.drop_unfinished(&mut live).await;
         }
         (restored.tables, restored.rows, restored.check_ms) =
@@ -80,7 +80,7 @@ pub async fn restore_beside(
     .await
 }
 
-/// During the switch of a move, all tables of a shard have internal names.
+/// Fails if the schema was in the cutover of a move, when all tables of a shard have internal names.
 fn check_open(schema: &str, tables: &[Table]) -> Result<()> {
     let own = || {
         tables

@@ -10,11 +10,11 @@ use crate::{
     tables::{Column, Table},
 };
 
-/// A SET has no more members.
+/// The most members that MySQL allows in a SET.
 const SET_MEMBERS_MAX: u64 = 64;
 
-/// What follows the name in `CREATE TABLE`. The session has `character_set_results = binary`: any other would spoil
-/// characters of four bytes in the expressions of generated columns, defaults and checks.
+/// Returns the part of `CREATE TABLE` after the name. The session needs `character_set_results = binary`: any other
+/// value would corrupt four-byte characters in the expressions of generated columns, defaults and checks.
 pub async fn read(
     server: &mut Connection,
     table: &Table,
@@ -32,7 +32,7 @@ pub async fn read(
         all => without_foreign_keys(all),
     });
     let mut definition = definition.ok_or_else(unreadable)?;
-    // A server shows `?` for the characters of a member that utf8mb3 does not have.
+    // In ENUM and SET members, MySQL shows `?` for characters that utf8mb3 does not have.
     let named = columns
         .iter()
         .filter(|it| matches!(&it.kind[..], "enum" | "set"));
@@ -50,11 +50,11 @@ pub async fn read(
     Ok(definition)
 }
 
-/// The members of an ENUM or SET as literals. Only rows that have them tell their bytes.
+/// The members of an ENUM or SET as literals. Their exact bytes can only be read from rows that contain them.
 async fn members(server: &mut Connection, table: &Table, column: &Column) -> Result<Vec<String>> {
     let probe = format!("{}._vt_members", identifier(&table.schema));
     let name = identifier(&column.name);
-    // Members may have commas, too. A number beyond the last one is stored as 0.
+    // This may overcount, because members can contain commas. A number beyond the last member is stored as 0.
     let count = column.definition.split(',').count() as u64;
     let numbers: Vec<_> = match &column.kind[..] {
         "enum" => (1..=count).map(|it| format!("({it})")).collect(),
@@ -76,7 +76,7 @@ async fn members(server: &mut Connection, table: &Table, column: &Column) -> Res
     Ok(members.map(|it| format!("x'{}'", hex(&it))).collect())
 }
 
-/// The server puts each foreign key on a line of its own.
+/// Removes the foreign keys from a table definition. MySQL prints each on a line of its own.
 fn without_foreign_keys(definition: &[u8]) -> Option<Vec<u8>> {
     let mut lines: Vec<&[u8]> = Vec::new();
     for line in definition.split(|it| *it == b'\n') {

@@ -25,23 +25,23 @@ use crate::{
     server::{Queries as _, SCAN_TIME_MAX},
 };
 
-/// Sent and not yet applied: it lies in the relay log. One transaction may be larger.
+/// The limit on bytes sent but not yet applied, which sit in the relay log. A single transaction may exceed it.
 const AHEAD_BYTES_MAX: usize = 128 << 20;
 const FAILURES: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker WHERE last_error_number \
     UNION ALL SELECT last_error_message FROM performance_schema.replication_applier_status_by_coordinator WHERE last_error_number \
     UNION ALL SELECT last_error_message FROM performance_schema.replication_connection_status WHERE last_error_number";
 
-/// The new definers of a segment. It is sent when the sender has been dropped.
+/// The new definers in a segment. The segment is held back until the `oneshot::Sender` is dropped.
 type Announcement = (Vec<Name>, oneshot::Sender<()>);
 
-/// Returns when the server has everything of the plan's target, and no channel.
+/// Replays the archive on the server up to the plan's target, and then removes the replication channel.
 pub(crate) async fn roll_forward(
     store: &Store,
     plan: &Plan,
     server: &mut Connection,
     progress: &Progress,
 ) -> Result<()> {
-    // The copy of a replica remembers its source.
+    // A backup taken from a replica still has its replication channel.
     server.run("RESET REPLICA ALL").await?;
     let have = server.executed().await?;
     if have.contains(&plan.target) {
@@ -109,7 +109,7 @@ async fn wait_until_applied(
     }
 }
 
-/// Ends only by an error: the connection stays open until the server has applied everything.
+/// Sends the planned transactions. Returns only on error, so the connection stays open until all are applied.
 async fn feed(
     store: &Store,
     plan: &Plan,
@@ -134,7 +134,7 @@ async fn feed(
             }
             player.play(&segment, &take, &mut |event| replica.put_event(event))?;
             if let Err(error) = replica.flush().await {
-                // A server that hangs up has a reason, which `wait_until_applied` is about to read.
+                // If the server disconnected, give `wait_until_applied` time to read the real error.
                 sleep(Duration::from_secs(5)).await;
                 return Err(error.into());
             }

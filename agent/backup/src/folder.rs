@@ -26,13 +26,13 @@ impl Drop for Attempt {
     }
 }
 
-/// Runs `work` in a new folder below `parent`. Whatever `parent` holds is left over from an earlier attempt, and is removed.
+/// Runs `work` in a new folder below `parent`. First removes whatever earlier attempts left in `parent`.
 pub(crate) async fn in_folder<T, F: Future<Output = Result<T>>>(
     parent: &Path,
     work: impl FnOnce(PathBuf) -> F,
 ) -> Result<T> {
     let parent = std::path::absolute(parent).map_err(at(parent))?;
-    // Threads of a cancelled attempt may still write; by its own name, this one is out of their reach.
+    // Use a random name, because threads of a cancelled attempt may still be writing to the old folder.
     let attempt = Attempt(parent.join(format!("{:08x}", rand::random::<u32>())));
     let (outer, inner) = (parent.clone(), attempt.0.clone());
     blocking(move || {
@@ -66,7 +66,7 @@ pub(crate) fn tree(root: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Gives a folder to mysqld's user. Only root can, and needs to.
+/// Makes mysqld's user the owner of a folder and its contents. Only needed, and only possible, as root.
 pub(crate) fn hand_over(root: &Path, user: u32, group: u32) -> io::Result<()> {
     if !nix::unistd::Uid::effective().is_root() {
         return Ok(());

@@ -20,16 +20,16 @@ use crate::{
     unpack::keeping_reserve,
 };
 
-/// So much of the archive is applied.
+/// How much of the archive, from the end of the backup, a test restore applies.
 const ROLL_MS: u64 = 3_600_000;
-/// So long a live server is given for a moment without a commit, and then the archive to reach that moment.
+/// How long to wait for a pause in the live server's commits, and then for the archive to reach that point.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-/// A snapshot holds back the live server's purge. Tables are drawn at random until this has passed.
+/// Random tables are compared for at most this long, because the snapshot delays the live server's InnoDB purge.
 const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(300);
 const ER_QUERY_TIMEOUT: u16 = 3024;
-/// The agents write some of its rows past the binary log.
+/// This schema is not compared, because agents write some of its rows without binary logging.
 const INTERNAL_SCHEMA: &str = "vitrail";
-/// Changes when a table is made, dropped, renamed or rebuilt, none of which a snapshot hides.
+/// A checksum that changes when a table is created, dropped, renamed or rebuilt. A snapshot does not hide such DDL.
 const DICTIONARY: &str = "SELECT SUM(CRC32(CONCAT_WS(',', table_id, name, n_cols, space))) FROM information_schema.innodb_tables WHERE name NOT LIKE '%#sql%'";
 
 #[derive(Clone, Debug)]
@@ -37,11 +37,11 @@ pub struct Prove {
     pub shelf: Shelf,
     pub backup: String,
     pub mysqld: Mysqld,
-    /// It is made and removed, with all that it holds.
+    /// A temporary folder, which is created and later removed with its contents.
     pub work_dir: PathBuf,
     /// A tablet of the same replica set. Backups of the last hour are compared with it.
     pub live: Option<Server>,
-    /// Whether a disk with these free and total bytes is too full for the tablet on it. The test restore never makes it so.
+    /// Whether a disk with these free and total bytes is too full for its tablet. The test restore stops before that.
     pub is_short_of_space: fn(u64, u64) -> bool,
 }
 
@@ -64,7 +64,8 @@ pub async fn prove(store: &Store, order: &Prove, progress: &Progress) -> Result<
     .await
 }
 
-/// The best moment that the archive reaches. A gap in it does not speak against the backup: coverage and `store check` tell of it.
+/// Picks the best restore point that the archive reaches. A gap does not fail the test; coverage and `store check`
+/// report it.
 async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Plan, Digests)> {
     let alone = store
         .plan(&order.shelf, &Moment::Backup, Some(&order.backup))
@@ -109,7 +110,7 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
     ))
 }
 
-/// The write probes of an idle primary reach the archive late. A plan lists the whole archive, so this reads only its end.
+/// Waits for `wanted` to be archived, which is slow on an idle primary. Reads only the archive's end, unlike a plan.
 async fn wait_for_archive(store: &Store, shelf: &Shelf, wanted: &GtidSet) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
@@ -122,7 +123,7 @@ async fn wait_for_archive(store: &Store, shelf: &Shelf, wanted: &GtidSet) -> Res
     Ok(())
 }
 
-/// A busy replica set is archived within a second, an idle one within a minute.
+/// The polling interval. It grows, because archiving takes up to a second when busy, but up to a minute when idle.
 fn archive_pause(waited: Duration) -> Duration {
     (waited / 2).clamp(Duration::from_millis(500), Duration::from_secs(8))
 }
@@ -170,7 +171,7 @@ async fn witness(server: &Server, progress: &Progress) -> Result<(GtidSet, Diges
             })) => break,
             digest => digests.insert(table, (columns, digest?)),
         };
-        // This gives the table's lock back, so that DDL does not wait for the others.
+        // Releases the table's metadata lock, so that DDL need not wait until the other tables are compared.
         live.run("ROLLBACK TO unlocked").await?;
         progress.advance(1);
     }
@@ -230,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wait_for_an_idle_archive_reads_the_store_seldom() {
+    fn waiting_for_an_idle_archive_reads_the_store_at_most_16_times() {
         let (mut waited, mut reads) = (Duration::ZERO, 0);
         while waited < WAIT_MAX + PROBE_WAIT_MAX {
             waited += archive_pause(waited);

@@ -13,12 +13,12 @@ use vt_wire::{
 
 use crate::{error::Result, patience::patiently};
 
-/// Of the source that the archive plays.
+/// The `server_id` of the simulated replication source.
 pub(crate) const SERVER_ID: u32 = u32::MAX - 2;
 const SEGMENTS_AT_ONCE: usize = 8;
 
-/// Gives `send` the transactions `wanted` of a replica set's newest lineage in the order of their commits, as whole events.
-/// A gap is refused before anything is sent.
+/// Passes the `wanted` transactions of a replica set's newest lineage to `send`, in commit order, as whole events. If
+/// the archive has a gap, it fails before anything is sent.
 pub async fn replay<F: Future<Output = std::io::Result<()>>>(
     store: &Store,
     set: &str,
@@ -48,10 +48,10 @@ pub(crate) struct Player {
     /// The last format description that was sent.
     format: Vec<u8>,
     files: u32,
-    /// The logical time of the last transaction.
+    /// The logical clock value (`sequence_number`) of the last transaction.
     sequence: u64,
     is_inside: bool,
-    /// What the reader had, and the whole transactions that were sent.
+    /// The GTIDs that the reader started with, plus the transactions that were sent completely.
     pub sent: GtidSet,
 }
 
@@ -66,13 +66,13 @@ impl Player {
         }
     }
 
-    /// The segments of the next leg.
+    /// Starts the next leg of the plan, and returns a stream of its segments.
     pub fn begin<'a>(
         &mut self,
         store: &'a Store,
         leg: &Leg,
     ) -> impl Stream<Item = std::result::Result<Segment, StoreError>> + Unpin + use<'a> {
-        // Another leg may come from another server, whose logical times mean nothing beside these.
+        // This leg may come from another server, whose logical clock is unrelated to that of the previous leg.
         self.sequence = u64::MAX;
         let fetch = move |name: String| patiently(move || store.segment(name.clone()));
         stream::iter(leg.segments())
@@ -115,7 +115,7 @@ impl Player {
         Ok(())
     }
 
-    /// A replica's workers finish what they have, and count logical time anew.
+    /// Starts a new binary log file, so that the replica's workers finish their work and reset the logical clock.
     fn begin_file(&mut self, format: &[u8], put: &mut impl FnMut(&[u8])) {
         self.files += 1;
         let name = format!("archive.{:09}", self.files);

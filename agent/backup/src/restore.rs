@@ -29,9 +29,9 @@ use crate::{
 pub struct Restore {
     pub plan: Plan,
     pub mysqld: Mysqld,
-    /// Absent or empty. The work is done in `<data_dir>.restoring`, so this is whole or untouched.
+    /// Must be absent or empty. The restore works in `<data_dir>.restoring`, so this ends up complete or untouched.
     pub data_dir: PathBuf,
-    /// They run at the end, with all rights and without a GTID. They may hold passwords.
+    /// Statements to run at the end, with all privileges and without a GTID. They may contain passwords.
     pub statements: Vec<String>,
 }
 
@@ -48,11 +48,11 @@ impl fmt::Debug for Restore {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
-    /// As the server told it.
+    /// The executed GTID set that the restored server reported.
     #[serde(with = "gtid_text")]
     pub gtid: GtidSet,
     pub tables: u64,
-    /// Those that were checked or copied. [`restore`] does not count them.
+    /// The number of rows that were checked or copied. [`restore`] does not count rows.
     pub rows: u64,
     pub fetch_ms: u64,
     pub start_ms: u64,
@@ -69,7 +69,7 @@ pub(crate) fn lap(clock: &mut Instant) -> u64 {
         .as_millis() as u64
 }
 
-/// A scratch server in `folder` that stands at the plan's target.
+/// Restores the backup into `folder`, starts a scratch server on it, and rolls it forward to the plan's target.
 pub(crate) async fn revive(
     store: &Store,
     plan: &Plan,
@@ -130,7 +130,7 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
                     .run(statement)
                     .await
                     .map_err(|error| match error {
-                        // The server's text may repeat a password.
+                        // Omit MySQL's error message, which may quote a password.
                         BackupError::Server(ConnectionError::Refused { code, .. }) => {
                             BackupError::Start(format!(
                                 "statement {number} of the restore's final setup failed with error {code}"
@@ -159,7 +159,7 @@ pub async fn restore(store: &Store, order: &Restore, progress: &Progress) -> Res
     .await
 }
 
-/// The real path of a folder that a rename can put in place.
+/// Resolves `path`, and checks that a rename can put the restored data directory there.
 fn vacant(path: &Path) -> Result<PathBuf> {
     let real = match path.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(path.to_owned()),
@@ -177,7 +177,7 @@ fn vacant(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Removes what belongs to the scratch server, and puts the rest on disk: mysqld has synced only the files that it changed.
+/// Removes the scratch server's `auto.cnf` and fsyncs all files: mysqld has synced only those that it changed.
 fn settle(data: &Path) -> io::Result<()> {
     fs::remove_file(data.join("auto.cnf"))?;
     tree(data)?

@@ -16,18 +16,18 @@ use crate::{
 
 /// Each INSERT is a transaction that the replicas must acknowledge, so it stays small.
 const INSERT_LENGTH: usize = 1 << 20;
-/// Where the values of a row are longer than an INSERT, those from this length on are sent ahead of it, into variables.
+/// If a row is too long for one INSERT, its values of at least this length are first sent into user variables.
 const AHEAD_LENGTH_MIN: usize = 256;
 pub(crate) const STEP_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The server that gets the rows.
+/// Writes rows to the target server.
 struct Writer<'a> {
     server: &'a mut Connection,
-    /// The table that they come from.
+    /// The table that the rows come from.
     source: &'a Table,
     packet_length_max: usize,
     insert: String,
-    /// Of the INSERT without rows.
+    /// The length of the INSERT statement without rows.
     head_length: usize,
     has_other_zone: bool,
     progress: &'a Progress,
@@ -42,12 +42,12 @@ pub struct RowCopy {
     head: String,
     packet_length_max: usize,
     pub is_done: bool,
-    /// The target's session is in another time zone than the source's, which is in UTC.
+    /// Whether the target session's time zone differs from the source session's, which is UTC.
     pub(crate) has_other_zone: bool,
 }
 
 impl RowCopy {
-    /// `columns` are those that are not generated.
+    /// Starts the copy. `columns` must list the table's non-generated columns.
     pub async fn begin(
         (source, from): (&mut Connection, &Table),
         (target, to): (&mut Connection, &Table),
@@ -56,7 +56,7 @@ impl RowCopy {
         let names: Vec<_> = columns.iter().map(|it| identifier(&it.name)).collect();
         let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
         let list = forms.iter().zip(&names).map(|(form, it)| form.select(it));
-        // The last value is for a table with generated columns alone.
+        // The extra `0` keeps the SELECT valid for a table that has only generated columns.
         let list: Vec<_> = list.chain(["0".into()]).collect();
         let limit = target
             .texts("SELECT @@max_allowed_packet", QUERY_TIME_MAX)
@@ -88,7 +88,7 @@ impl RowCopy {
         Ok(())
     }
 
-    /// Copies as many rows as one INSERT takes, and returns their number.
+    /// Copies as many rows as fit into one INSERT, and returns their number.
     pub async fn step(
         &mut self,
         source: &mut Connection,
@@ -132,7 +132,7 @@ fn not_carried(table: &Table, column: &str, reason: &dyn std::fmt::Display) -> B
 
 impl Writer<'_> {
     async fn add(&mut self, values: &[Value<'_>], columns: &[Column]) -> Result<()> {
-        // In hexadecimal a value is twice as long, and a row may stand behind others.
+        // Leave room: hexadecimal doubles a value's length, and the INSERT may already contain other rows.
         let length_max = INSERT_LENGTH.min(self.packet_length_max / 4);
         let payloads = values.iter().filter_map(Value::payload);
         let is_long = payloads.map(<[u8]>::len).sum::<usize>() > length_max / 2;
@@ -173,7 +173,7 @@ impl Writer<'_> {
     }
 
     async fn send_ahead(&mut self, variable: &str, payload: &[u8], column: &Column) -> Result<()> {
-        // CONCAT would give NULL.
+        // CONCAT would return NULL for a value longer than `max_allowed_packet`.
         if payload.len() > self.packet_length_max {
             return Err(self.too_long(&column.name, payload.len()));
         }

@@ -23,7 +23,7 @@ use crate::{
     server::{Queries as _, Server, random_password, release},
 };
 
-/// The settings that a manifest records, and the only ones that are taken from it.
+/// The server settings that a backup's manifest records. No other setting is taken from a manifest.
 pub(crate) const INHERITED_SETTINGS: [&str; 5] = [
     "innodb_page_size",
     "innodb_data_file_path",
@@ -35,16 +35,16 @@ pub(crate) const INHERITED_SETTINGS: [&str; 5] = [
 pub(crate) const DATA: &str = "data";
 const USER: &str = "vt_restore";
 const VERSION_TIME_MAX: Duration = Duration::from_secs(30);
-/// Recovery applies the redo log of a whole stage of the copy, and a clean stop writes the whole buffer pool.
+/// Long, because recovery applies the redo log of a whole CLONE stage, and a shutdown flushes the buffer pool.
 const START_OR_STOP_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
-/// A killed process closes its connections a moment before it has ended.
+/// How long to wait for mysqld to exit: a killed process closes its connections slightly before it exits.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
 const SIGKILL: i32 = 9;
 const KILLED: BackupError = BackupError::Memory("was killed, probably for lack of memory");
-/// Becomes the program in its arguments, and kills its own process group when the other end of its standard input closes. The kernel
-/// closes that end even if we are killed.
+/// A shell wrapper that execs its arguments, and kills its process group when its standard input is closed. The kernel
+/// closes that pipe even if this process is killed.
 const LIFELINE: &str = r#"exec 3<&0; (read -r _ <&3; kill -s KILL 0) & exec "$@" </dev/null 3<&-"#;
-/// Paths are relative to the data directory, because that of a socket has at most 107 bytes.
+/// The scratch server's options. Paths are relative to the data directory, as a socket path is limited to 107 bytes.
 const OPTIONS: &[&str] = &[
     "--socket=../socket",
     "--skip-networking",
@@ -55,7 +55,7 @@ const OPTIONS: &[&str] = &[
     "--replicate-same-server-id",
     "--gtid-mode=ON",
     "--enforce-gtid-consistency=ON",
-    // As on the tablets, whose binary logs therefore lack the cascaded changes.
+    // The tablets use this setting too, so their binary logs do not contain cascaded changes.
     "--loose-innodb-native-foreign-keys=ON",
     "--event-scheduler=OFF",
     "--persisted-globals-load=OFF",
@@ -75,7 +75,7 @@ const OPTIONS: &[&str] = &[
     "--replica-preserve-commit-order=ON",
     "--innodb-buffer-pool-size=256M",
     "--innodb-buffer-pool-load-at-startup=OFF",
-    // After a crash the restore begins again from the store.
+    // Durability is not needed: after a crash the restore starts over from the store.
     "--innodb-flush-log-at-trx-commit=0",
     "--innodb-doublewrite=OFF",
     "--innodb-flush-method=fsync",
@@ -88,14 +88,14 @@ const OPTIONS: &[&str] = &[
 #[derive(Clone, Debug)]
 pub struct Mysqld {
     pub program: PathBuf,
-    /// The account that it changes to; needed where we are root.
+    /// The system user that mysqld runs as. Required if this process runs as root.
     pub user: Option<String>,
-    /// They win over ours, as in `--innodb-buffer-pool-size=8G`.
+    /// Extra mysqld options, such as `--innodb-buffer-pool-size=8G`. They override the built-in ones.
     pub options: Vec<String>,
 }
 
 impl Mysqld {
-    /// Only the series that wrote a redo log can apply it.
+    /// Checks that mysqld is of the backup's MySQL release series: no other series can apply its redo log.
     pub(crate) async fn require_fit(&self, manifest: &Manifest) -> Result<()> {
         let mut command = Command::new(&self.program);
         command
@@ -148,7 +148,7 @@ impl Mysqld {
         command
             .args(self.user.iter().map(|user| format!("--user={user}")))
             .args(&self.options);
-        // It must not speak to systemd in the agent's name.
+        // Keep this mysqld from sending systemd notifications as if it were the agent.
         command
             .env_remove("NOTIFY_SOCKET")
             .process_group(0)
@@ -160,7 +160,7 @@ impl Mysqld {
 }
 
 pub(crate) struct Scratch {
-    /// With all rights.
+    /// A connection with all privileges.
     pub connection: Connection,
     child: Child,
     _lifeline: Option<ChildStdin>,
@@ -168,7 +168,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// Starts on [`DATA`] in `folder`, and returns when recovery is over.
+    /// Starts mysqld on [`DATA`] in `folder`, and returns when crash recovery has finished.
     pub async fn start(mysqld: &Mysqld, folder: &Path, manifest: &Manifest) -> Result<Self> {
         let account = Account {
             user: USER.into(),
@@ -227,7 +227,7 @@ impl Scratch {
         }
     }
 
-    /// Fails if InnoDB has logged an error. Other parts of the server complain of the relay logs that a copy lacks.
+    /// Fails if InnoDB has logged an error. Other errors are ignored: a backup lacks relay logs, which causes some.
     pub async fn require_clean_log(&mut self) -> Result<()> {
         let errors = errors(&self.log, "[InnoDB]").await;
         if errors.is_empty() {
@@ -237,7 +237,7 @@ impl Scratch {
         }
     }
 
-    /// Where the connection broke, the server's log says more than the error does.
+    /// If `outcome` is a lost connection, adds the errors from mysqld's log, which say more.
     pub async fn explain<T>(&mut self, outcome: Result<T>) -> Result<T> {
         match outcome {
             Err(BackupError::Server(error @ ConnectionError::Io(_))) => {
@@ -268,7 +268,7 @@ impl Scratch {
         }
     }
 
-    /// For data that are thrown away.
+    /// Kills mysqld. Only for data that will be discarded.
     pub async fn kill(mut self) {
         let _ = timeout(VERSION_TIME_MAX, self.child.kill()).await;
     }
@@ -279,7 +279,7 @@ fn was_killed(status: ExitStatus) -> bool {
     status.signal() == Some(SIGKILL)
 }
 
-/// The accounts in the copy have passwords that may be lost, so the server makes one for us as it starts.
+/// Writes an init file that creates our account at startup, because the backup's passwords may be unknown.
 fn prepare(folder: &Path, password: &str, user: Option<&str>) -> io::Result<File> {
     let account = format!("{USER}@localhost");
     fs::write(
@@ -296,13 +296,13 @@ fn prepare(folder: &Path, password: &str, user: Option<&str>) -> io::Result<File
     File::open(folder)
 }
 
-/// The first errors in the log that hold `mark`.
+/// The first errors in mysqld's log that contain `mark`.
 async fn errors(log: &Path, mark: &str) -> String {
     let bytes = tokio::fs::read(log).await.unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let errors = text
         .lines()
-        // A stopword table that the settings name and the data lack is no damage.
+        // A configured stopword table that is missing does not mean that the backup is damaged.
         .filter(|line| line.contains(mark) && !line.contains("User stopword table"))
         .filter_map(|line| Some(line.split_once("[ERROR] ")?.1));
     errors.take(4).collect::<Vec<_>>().join(" ")
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_mysqld_that_is_killed_does_not_speak_against_the_backup() {
+    async fn a_killed_mysqld_is_not_reported_as_a_damaged_backup() {
         for (script, code) in [
             ("kill -s KILL $$", "restore.memory"),
             (

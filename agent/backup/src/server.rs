@@ -8,7 +8,7 @@ use vt_wire::Malformed;
 
 use crate::error::{BackupError, Result};
 
-/// For work that reads a whole table or server.
+/// The timeout for statements that read a whole table or server.
 pub(crate) const SCAN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 pub(crate) const SYSTEM_SCHEMAS: &str =
     "('mysql', 'sys', 'performance_schema', 'information_schema')";
@@ -29,7 +29,7 @@ impl Server {
     }
 }
 
-/// The small queries of this crate, with its own errors.
+/// Query helpers for a connection, which return this crate's error type.
 pub(crate) trait Queries {
     fn connection(&mut self) -> &mut Connection;
 
@@ -41,7 +41,7 @@ pub(crate) trait Queries {
             .map(drop)?)
     }
 
-    /// Rows of `N` texts. NULL is an empty text.
+    /// Runs a query and returns rows of `N` strings. NULL becomes an empty string.
     async fn texts<const N: usize>(
         &mut self,
         sql: &str,
@@ -96,7 +96,7 @@ pub(crate) fn parse_set(text: &str) -> Result<GtidSet> {
         .map_err(|_| Malformed("received an invalid GTID set"))?)
 }
 
-/// `gtid_owned` has `#thread` behind each number, and no comma between two sources.
+/// Converts `gtid_owned`, which has `#thread` after each number and may lack commas, to GTID set syntax.
 fn without_owners(owned: &str) -> String {
     const UUID_LENGTH: usize = 36;
     let mut set = String::new();
@@ -131,13 +131,13 @@ pub(crate) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// A text as a constant that means the same in every SQL mode.
+/// Formats text as a SQL literal that means the same in every SQL mode.
 pub(crate) fn constant(text: &str) -> String {
     let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
     format!("_utf8mb4 X'{digits}'")
 }
 
-/// A password for one use, at most as long as a replication channel takes it.
+/// A random single-use password, short enough for CHANGE REPLICATION SOURCE.
 pub(crate) fn random_password() -> String {
     format!("Aa1-{:028x}", rand::random::<u128>() >> 16)
 }
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owned_transactions_are_a_set() {
+    fn gtid_owned_is_converted_to_a_gtid_set() {
         let [a, b] = ["1", "2"].map(|digit| format!("{digit}e11fa47-71ca-11e1-9e33-c80aa9429562"));
         for comma in ["", ",", ",\n"] {
             assert_eq!(

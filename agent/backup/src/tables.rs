@@ -11,7 +11,7 @@ use crate::{
     server::{Queries as _, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant, identifier},
 };
 
-/// In such a session a value has the same text on every server, and goes in as it came out.
+/// Session settings under which a value has the same text on every server, and can be inserted back unchanged.
 pub const NEUTRAL_SESSION: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', \
     autocommit = 1, max_execution_time = 0, sql_select_limit = 18446744073709551615, transaction_isolation = 'REPEATABLE-READ'";
 
@@ -37,7 +37,7 @@ pub struct Digest {
     sum: String,
 }
 
-/// As it stands in a statement.
+/// Formats the table as a quoted `schema`.`name` for use in SQL.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", identifier(&self.schema), identifier(&self.name))
@@ -51,7 +51,7 @@ impl fmt::Display for Digest {
 }
 
 impl Column {
-    /// An expression whose text tells values apart. A checksum does not use what copies the values, so that it finds that code's faults.
+    /// An expression whose text differs for different values. To catch the copier's bugs, it shares no code with it.
     fn exact(&self) -> String {
         let name = identifier(&self.name);
         match self.kind.as_str() {
@@ -77,7 +77,7 @@ impl Table {
             .collect())
     }
 
-    /// All but the generated ones.
+    /// The table's columns, except generated ones.
     pub async fn columns(&self, server: &mut Connection) -> Result<Vec<Column>> {
         let mut columns = self.all_columns(server).await?;
         columns.retain(|it| !it.is_generated);
@@ -104,7 +104,7 @@ impl Table {
             .collect())
     }
 
-    /// Needs a [`NEUTRAL_SESSION`].
+    /// Computes the table's row count and checksum. The connection needs the [`NEUTRAL_SESSION`] settings.
     pub async fn digest(&self, server: &mut Connection, columns: &[Column]) -> Result<Digest> {
         let values: String = columns
             .iter()
@@ -124,7 +124,7 @@ impl Table {
         })
     }
 
-    /// A server starts even if the file of a table is missing.
+    /// Checks that the table can be read, because mysqld starts even if a table's file is missing.
     pub async fn require_readable(&self, server: &mut Connection) -> Result<()> {
         match server
             .query(

@@ -32,10 +32,10 @@ use crate::{
     server::{Queries as _, SYSTEM_SCHEMAS, Server, release},
 };
 
-/// A piece is at most 4 MiB, and a pack 16 MiB.
+/// The length of the queue to the packer. A piece is at most 4 MiB, and a pack 16 MiB.
 const PIECES_WAITING_MAX: usize = 4;
 const UPLOADS_AT_ONCE: usize = 4;
-/// The newest series whose CLONE protocol was tried. Later ones copy into a folder.
+/// The newest MySQL series whose CLONE protocol was tested. Later ones are backed up with `CLONE LOCAL`.
 const NEWEST_KNOWN_SERIES: [u32; 2] = [9, 7];
 const ER_TOO_MANY_CONCURRENT_CLONES: u16 = 3634;
 
@@ -45,32 +45,32 @@ pub struct Take {
     pub id: String,
     pub tablet: String,
     pub epoch: u64,
-    /// On this host. The account needs `BACKUP_ADMIN` and `PROCESS`, and must see all tables.
+    /// The server to back up, on this host. The account needs `BACKUP_ADMIN` and `PROCESS`, and must see all tables.
     pub server: Server,
-    /// It is made and removed, with all that it holds.
+    /// A temporary folder, which is created and later removed with its contents.
     pub work_dir: PathBuf,
     pub pace: Pace,
-    /// Uses `CLONE LOCAL` even where the protocol is known. That needs as much free disk as there are data.
+    /// Use `CLONE LOCAL` even if the server's CLONE protocol is known. This needs free disk space for all the data.
     pub local: bool,
 }
 
-/// How many bytes a copy may read each second. It may be changed while the copy runs.
+/// A backup's read rate limit, in bytes per second. It may be changed while the backup runs.
 #[derive(Clone, Debug, Default)]
 pub struct Pace(Arc<AtomicU64>);
 
 impl Pace {
-    /// 0: no limit.
+    /// Sets the rate limit. 0 means no limit.
     pub fn set(&self, bytes_per_second: u64) {
         self.0.store(bytes_per_second, Ordering::Relaxed);
     }
 }
 
-/// The way from the server to the packer.
+/// Passes the data read from the server to the packer, within the rate limit.
 struct Outlet {
     pieces: mpsc::Sender<Piece>,
     pace: Pace,
     progress: Progress,
-    /// Bytes that were read ahead of the pace, as of `since`.
+    /// Bytes read in excess of the rate limit, as of `since`.
     ahead: f64,
     since: Instant,
 }
@@ -101,7 +101,7 @@ impl Outlet {
     }
 }
 
-/// Ends the copy on the server when it is dropped early. A donor that only loses its connection waits five minutes for it.
+/// Kills the clone on the server if dropped early. Otherwise the donor would wait five minutes for a reconnect.
 struct Abort(Option<(Server, u32)>);
 
 impl Abort {
@@ -121,7 +121,7 @@ impl Drop for Abort {
         {
             runtime.spawn(async move {
                 let mut connection = server.connect().await?;
-                // After a restart of the server the number may be another session's.
+                // After a server restart, the connection id may belong to another session.
                 let sql = format!("SELECT id FROM information_schema.processlist WHERE id = {number} AND (command = 'clone' OR info LIKE 'CLONE LOCAL%')");
                 if connection.column(&sql).await?.is_empty() { Ok(()) } else { connection.run(&format!("KILL {number}")).await }
             });
@@ -129,7 +129,7 @@ impl Drop for Abort {
     }
 }
 
-/// Stores a base copy. If the store has a backup with this id, that one is returned.
+/// Takes a backup. If the store already has one with this id, returns that one instead.
 pub async fn take(store: &Store, order: &Take, progress: &Progress) -> Result<Manifest> {
     progress.begin("preparing", 0);
     match store.manifest(&order.shelf, &order.id).await {
@@ -248,7 +248,7 @@ async fn copy(
         .buffer_unordered(UPLOADS_AT_ONCE)
         .try_collect::<()>();
     let (bounds, (map, packer), ()) = tokio::try_join!(receiving, packing, uploading)?;
-    // A table may have been made while the copy ran.
+    // Check again: an unsupported table may have been created during the backup.
     refuse_what_is_not_copied(&mut order.server.connect().await?).await?;
     (manifest.gtid_low, manifest.gtid_high) = bounds;
     (manifest.bytes_new, manifest.bytes_stored) = (packer.bytes_new, packer.bytes_stored);

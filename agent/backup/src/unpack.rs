@@ -23,7 +23,7 @@ use crate::{
 
 const PACKS_AT_ONCE: usize = 4;
 const WRITE_LENGTH: usize = 1 << 20;
-/// For the redo log and the relay log, and so that a tablet on the same disk does not find it full.
+/// Extra free space to require: for the redo and relay logs, and so that a tablet on the same disk does not run out.
 const SPARE_BYTES: u64 = 512 << 20;
 
 struct Target {
@@ -32,7 +32,7 @@ struct Target {
     runs: Vec<Vec<(usize, Run)>>,
 }
 
-/// `root` must not exist. Nothing is written unless every pack is there and the disk has room.
+/// Unpacks a backup into `root`, which must not exist. Writes nothing unless all packs exist and the disk has room.
 pub(crate) async fn unpack(
     store: &Store,
     manifest: &Manifest,
@@ -70,7 +70,7 @@ pub(crate) async fn unpack(
         .await
 }
 
-/// Free and total bytes.
+/// The free and total bytes of the file system that contains `path`.
 fn disk_space(path: &Path) -> Result<(u64, u64)> {
     let disk = nix::sys::statvfs::statvfs(path)
         .map_err(io::Error::from)
@@ -81,8 +81,8 @@ fn disk_space(path: &Path) -> Result<(u64, u64)> {
     ))
 }
 
-/// Runs `work`, which writes about `bytes` into `folder`. It does not begin, or is cancelled, before the disk gets so full that
-/// `is_short` holds of its free and total bytes.
+/// Runs `work`, which writes about `bytes` into `folder`. Refuses to start it, or cancels it, before the disk gets so
+/// full that `is_short(free_bytes, total_bytes)` is true.
 pub(crate) async fn keeping_reserve<T>(
     folder: &Path,
     bytes: u64,
@@ -129,7 +129,7 @@ fn require_room(path: &Path, needed: u64) -> Result<()> {
     }
 }
 
-/// Returns when the disk is nearly full. Nobody knows beforehand how much the data grow while they are rolled forward.
+/// Returns when the disk is nearly full. It polls, because data growth during the roll-forward cannot be predicted.
 pub(crate) async fn room_runs_out(folder: &Path) -> BackupError {
     loop {
         let folder = folder.to_owned();
@@ -140,7 +140,7 @@ pub(crate) async fn room_runs_out(folder: &Path) -> BackupError {
     }
 }
 
-/// Pages of zeros are not written, but InnoDB counts on having their room.
+/// Preallocates a file: all-zero pages are not written, but InnoDB expects their space to be allocated.
 fn allocate(file: &File, size: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), 0, size.cast_signed()) {
         Err(Errno::EOPNOTSUPP | Errno::EINVAL) => file.set_len(size),
@@ -162,7 +162,7 @@ impl Target {
                 .iter()
                 .fold(SPARE_BYTES, |sum, file| sum.saturating_add(file.size)),
         )?;
-        // The dictionary does not start without this folder, though no copied file lies in it.
+        // The data dictionary needs this folder at startup, although the backup has no file in it.
         fs::create_dir(root.join("mysql")).map_err(at(root))?;
         for file in &self.map.files {
             let path = root.join(&file.name);
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_test_restore_ends_when_the_disk_gets_short() {
+    async fn a_test_restore_is_cancelled_when_disk_space_runs_low() {
         static IS_SHORT: AtomicBool = AtomicBool::new(false);
         let folder = tempfile::tempdir().unwrap();
         let fills_the_disk = async {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_test_restore_that_would_take_the_reserve_does_not_begin() {
+    async fn a_test_restore_does_not_start_if_it_would_use_the_reserved_disk_space() {
         let folder = tempfile::tempdir().unwrap();
         for (bytes, begins) in [(0, true), (u64::MAX, false)] {
             let work = std::future::ready(Ok(()));

@@ -18,9 +18,10 @@ use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX, within};
 pub struct BinlogStream(Connection);
 
 impl BinlogStream {
-    /// Asks for everything but `have`. The first event is a rotation with a checksum. The caller limits the time.
+    /// Requests all transactions not in `have`. The first event is a rotate event with a checksum. The caller sets the
+    /// timeout.
     ///
-    /// Server id and uuid are drawn, because a server ends an older dump with the same ones.
+    /// The server id and uuid are random, because a server kills an older dump that has the same ones.
     pub async fn request(
         mut server: Connection,
         have: &GtidSet,
@@ -60,13 +61,13 @@ impl BinlogStream {
         }
     }
 
-    /// Whether everything that was read from the socket has been taken.
+    /// Whether all bytes read from the socket have been consumed.
     pub fn is_drained(&self) -> bool {
         self.0.is_drained()
     }
 }
 
-/// A set in the terms of the protocol, by way of its text.
+/// Converts a GTID set to the protocol's intervals, by parsing its text form.
 fn intervals(set: &GtidSet) -> Vec<Intervals> {
     let mut sources: Vec<Intervals> = Vec::new();
     for group in set.to_string().split(',') {

@@ -23,18 +23,18 @@ use vt_wire::{
 
 use crate::{ClientTls, Secret};
 
-/// Time to reach a server and log in.
+/// The timeout for connecting to a server and logging in.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// For a statement whose work does not grow with the rows.
+/// The timeout for a statement whose run time does not depend on the number of rows.
 pub const QUERY_TIME_MAX: Duration = Duration::from_secs(120);
-/// Longest answer to a login or a query of ours.
+/// The longest payload accepted in reply to a login or to one of our queries.
 const OWN_PAYLOAD_LENGTH_MAX: usize = 16 << 20;
-/// A transaction's events are at most 1 GiB each, and CLONE's messages a few MiB.
+/// The longest payload accepted at all. A binary log event is at most 1 GiB, and a CLONE message a few MiB.
 const PAYLOAD_LENGTH_LIMIT: usize = (1 << 30) + (1 << 20);
 const READ_LENGTH: usize = 256 << 10;
 const UTF8MB4_GENERAL: u8 = 45;
 
-/// Where a server is reached. What leaves the host is encrypted.
+/// A server's address. TCP connections always use TLS.
 #[derive(Clone, Debug)]
 pub enum Address {
     Socket(PathBuf),
@@ -50,7 +50,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// As whom.
+/// The user name and password to log in with.
 #[derive(Clone)]
 pub struct Account {
     pub user: String,
@@ -63,7 +63,7 @@ impl fmt::Debug for Account {
     }
 }
 
-/// Why a server cannot be talked to.
+/// An error in connecting to a server or in communicating with it.
 #[derive(Debug, Error)]
 pub enum ConnectionError {
     #[error("the connection failed: {0}")]
@@ -83,7 +83,7 @@ impl From<Malformed> for ConnectionError {
 }
 
 impl ConnectionError {
-    /// What the server says in its error packet.
+    /// Converts the server's error packet into an error.
     pub fn refused(payload: &[u8]) -> Self {
         match ErrPacket::parse(payload) {
             Ok(error) => Self::Refused {
@@ -101,19 +101,19 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// A row of text columns; `None`: NULL.
 pub type Row = Vec<Option<Bytes>>;
 
-/// A server that has let us in.
+/// A logged-in connection to a MySQL server.
 pub struct Connection {
     stream: Box<dyn Stream>,
     input: BytesMut,
     output: Vec<u8>,
-    /// Of the packet that comes next, in either direction.
+    /// The sequence number of the next packet, in either direction.
     sequence: u8,
     capabilities: Capabilities,
-    /// As the server names itself, as in `8.4.2`.
+    /// The version that the server reported, such as `8.4.2`.
     pub version: String,
-    /// By which a KILL names it.
+    /// The connection id, as used by KILL.
     pub number: u32,
-    /// Of the last statement that had no rows.
+    /// The affected row count of the last statement without a result set.
     pub affected_rows: u64,
 }
 
@@ -131,7 +131,7 @@ fn joined(mut wire: BytesMut) -> Bytes {
 }
 
 impl Connection {
-    /// Reaches the server and logs in, within [`CONNECT_TIME_MAX`].
+    /// Connects to the server and logs in, within [`CONNECT_TIME_MAX`].
     pub async fn open(address: &Address, account: &Account) -> Result<Self, ConnectionError> {
         within(CONNECT_TIME_MAX, Box::pin(enter(address, account))).await
     }
@@ -146,12 +146,12 @@ impl Connection {
         self.send(&command::encode(command, arguments)).await
     }
 
-    /// Whether everything that was read from the socket has been taken.
+    /// Whether all bytes read from the socket have been consumed.
     pub fn is_drained(&self) -> bool {
         self.input.is_empty()
     }
 
-    /// Begins to count packets anew.
+    /// Resets the packet sequence number to 0.
     pub fn restart_sequence(&mut self) {
         self.sequence = 0;
     }
@@ -164,7 +164,7 @@ impl Connection {
         Ok(self.stream.flush().await?)
     }
 
-    /// The next payload, whole. It may be awaited for ever, and nothing is lost when the wait is given up.
+    /// Reads the next complete payload. It has no timeout, and is cancel safe.
     pub async fn payload(&mut self) -> Result<Bytes, ConnectionError> {
         self.payload_within(PAYLOAD_LENGTH_LIMIT).await
     }
@@ -214,7 +214,7 @@ impl Connection {
         Ok(rows)
     }
 
-    /// Sends a statement and says how many columns its rows have; 0: it has no rows. The caller limits the time.
+    /// Sends a statement and returns its column count, or 0 if it has no result set. The caller sets the timeout.
     pub async fn begin_query(&mut self, sql: &[u8]) -> Result<usize, ConnectionError> {
         self.command(CommandByte::QUERY, sql).await?;
         let first = self.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
@@ -236,7 +236,7 @@ impl Connection {
         Ok(columns)
     }
 
-    /// The next row of the statement that was begun. The caller limits the time.
+    /// Reads the next row after `begin_query`. The caller sets the timeout.
     pub async fn next_row(&mut self, columns: usize) -> Result<Option<Row>, ConnectionError> {
         let payload = self.payload().await?;
         match payload.first() {
@@ -247,7 +247,7 @@ impl Connection {
     }
 }
 
-/// Gives an exchange with a server a time limit. After it has passed, the connection is of no more use.
+/// Runs an exchange with a server under a timeout. After a timeout, the connection cannot be used again.
 pub async fn within<T>(
     limit: Duration,
     exchange: impl Future<Output = Result<T, ConnectionError>>,
@@ -322,7 +322,7 @@ async fn enter(address: &Address, account: &Account) -> Result<Connection, Conne
     connection.send(&answer.encode()).await?;
     loop {
         let payload = connection.payload_within(OWN_PAYLOAD_LENGTH_MAX).await?;
-        // A socket file and TLS are both for the server alone.
+        // Both a Unix socket and TLS count as a secure channel for the password.
         match login.take(&payload, true) {
             Ok(Next::Done) => return Ok(connection),
             Ok(Next::Wait) => {}

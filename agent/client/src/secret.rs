@@ -5,18 +5,17 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// A password; never shown. All clones see a replacement, so a part of the program that keeps one needs no restart.
+/// A password that is never printed. All clones see a replacement, so code that keeps one needs no restart.
 #[derive(Clone)]
 pub struct Secret(Arc<Version>);
 
-/// Former versions stay, so that a reader needs neither a lock nor a copy. Only an operator's change adds one.
+/// One value of a password. Old ones are kept, so readers need no lock or copy. Only an operator's change adds one.
 struct Version {
     text: String,
     next: OnceLock<Box<Version>>,
 }
 
 impl Secret {
-    /// Wraps a password.
     pub fn new(text: impl Into<String>) -> Self {
         Self(Arc::new(Version {
             text: text.into(),
@@ -24,7 +23,7 @@ impl Secret {
         }))
     }
 
-    /// The present password. Ask again for each login.
+    /// The current password. Call this again for each login.
     pub fn expose(&self) -> &str {
         &self.newest().text
     }
@@ -79,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clones_see_a_replacement() {
+    fn replacing_a_secret_also_changes_its_clones() {
         let secret = Secret::new("old");
         let (clone, borrowed) = (secret.clone(), secret.expose());
         secret.replace("new");

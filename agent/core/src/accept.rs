@@ -13,7 +13,7 @@ use crate::{
     persisted::{Persisted, Record},
 };
 
-/// Why a desired state is not followed.
+/// Why the agent rejects a desired state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -44,8 +44,8 @@ pub enum Refusal {
     OlderEpoch { ours: Epoch, theirs: Epoch },
 }
 
-/// Accepts or refuses a desired state. On first contact, and where a newer group has
-/// taken the place of the one that was known, there is something to persist before it is followed.
+/// Accepts or rejects a desired state. On first contact, or if a newer coordinator group has replaced the known one, it
+/// returns a record that must be persisted before the state is followed.
 pub fn accept(
     persisted: &Persisted,
     memory: &Memory,
@@ -83,7 +83,7 @@ pub fn accept(
     Ok((relation == Kinship::Newer).then_some(Record::Joined { cluster_id: theirs }))
 }
 
-/// Why a kept desired state is not gone on with.
+/// Why a desired state saved on disk cannot be resumed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OutOfDate {
     #[error("it is for cluster {kept}, but this tablet belongs to {}", ours.as_deref().unwrap_or("none"))]
@@ -96,7 +96,7 @@ pub enum OutOfDate {
     Generation { kept: Generation, known: Generation },
 }
 
-/// Whether a desired state that an earlier life kept may be gone on with: only the very one that was acted on last.
+/// Checks whether a desired state saved before the agent restarted may be resumed. It must be the last one acted on.
 pub fn recall(
     persisted: &Persisted,
     tablet: &Tablet,
@@ -115,7 +115,7 @@ pub fn recall(
             ours: format!("{} of {}", tablet.alias, tablet.replica_set),
         });
     }
-    // A newer promise wins; a newer order than was ever promised means that the promise was lost.
+    // A newer promise makes the saved state obsolete; a saved epoch above the promise means that the promise was lost.
     if kept.epoch != persisted.promised {
         return Err(OutOfDate::Epoch {
             kept: kept.epoch,
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_foreign_and_misdirected_states_are_refused() {
+    fn desired_states_that_are_outdated_or_for_another_cluster_or_tablet_are_refused() {
         let alias: TabletAlias = "zone1-100".parse().unwrap();
         let persisted = Persisted {
             cluster_id: Some("a.3".into()),

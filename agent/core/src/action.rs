@@ -10,29 +10,28 @@ use vt_proto::{
 
 use crate::{observed::Observed, persisted::Record};
 
-/// Work that may wait long for acknowledgements or for DDL; it runs beside the actions on its own connection,
-/// one at a time but for rows that somebody waits for.
+/// Background work that may wait long for acknowledgements or DDL. It runs on its own connection, concurrently with
+/// actions, and one at a time, except for the urgent `Confirm` and `Push` writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Begin a new binary log unless the present one is short: whoever replicates from here finds the place where it goes on
-    /// without reading all that is before.
+    /// Rotate the binary log unless it is short, so that finding a connecting replica's position needs no long scan.
     RotateBinaryLog {
         epoch: Epoch,
         incarnation: Incarnation,
     },
-    /// Write the first row of the epoch; it returns when it is acknowledged, which proves that the epoch can acknowledge.
+    /// Write the epoch's first row. The write returns once acknowledged, proving that semi-sync works in this epoch.
     TermRow {
         epoch: Epoch,
         incarnation: Incarnation,
     },
-    /// Write one more row of the epoch because of this desired state: when it is acknowledged, everything before it is as well.
+    /// Write a row for this desired state. Once it is acknowledged, all earlier transactions are acknowledged too.
     Confirm {
         epoch: Epoch,
         incarnation: Incarnation,
         generation: Generation,
     },
-    /// Write one more row of the epoch because commits wait and an acker has connected anew: it says nothing of what it received
-    /// before, and what it acknowledges later releases all before it. Beside other work, which may be what waits.
+    /// Write a row to release waiting commits after an acker reconnects. The acker does not acknowledge what it
+    /// received earlier, but a later acknowledgement covers it. Runs alongside other work, which may be stuck too.
     Push {
         epoch: Epoch,
         incarnation: Incarnation,
@@ -41,64 +40,67 @@ pub enum Work {
     CreateSchema {
         name: String,
     },
-    /// Note the start in the server, run the statements, note the end.
+    /// Record the start of a schema change in the server, run its statements, and record the result.
     SchemaChange(SchemaTask),
 }
 
-/// One thing to do.
+/// One step that the agent can run on its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Write this to disk and fsync it before anything that depends on it.
     Persist(Record),
-    /// Keep the whole desired state of this generation, for a start without any coordinator.
+    /// Save this generation's desired state on disk, so that the agent can start without a coordinator.
     KeepOrder {
         generation: Generation,
     },
     InitialiseDataDirectory,
     StartMysqld,
-    /// SIGKILL through the guard. Never a clean shutdown: that answers OK to writes that are nowhere else.
+    /// SIGKILL through the guard. Never a clean shutdown, which would return OK for writes that no replica has.
     KillMysqld,
     /// Make the guard refuse to start mysqld.
     WriteFenceMarker {
         epoch: Epoch,
     },
     RemoveFenceMarker,
-    /// Make the guard turn stops into kills.
+    /// Make the guard kill mysqld when asked to stop it, instead of shutting it down cleanly.
     WriteRoleMarker,
     RemoveRoleMarker,
-    /// Offline: cut what this server wrote in `epoch` beyond `kept`, keep it readable, give the server a new uuid.
+    /// With mysqld down, cut this server's writes of `epoch` beyond `kept` from the binary log, save them, and set a
+    /// new uuid.
     CutTail {
         kept: GtidSet,
         epoch: Epoch,
     },
-    /// Replace all data by a copy of the donor's, which must have everything that is here but `may_lose`, and give the server a new uuid.
-    /// `followed` is the server that was reached at the donor's address last: where another one is there now, what it lacks of that one
-    /// was kept nowhere.
+    /// Replace all data with a clone of the donor, and give the server a new uuid. The donor must have all local
+    /// transactions except `may_lose`. `followed` is the uuid last seen at the donor's address. If the donor now has
+    /// another uuid, the transactions of `followed` that it lacks were discarded, and may be lost too.
     Clone {
         donor: Endpoint,
         may_lose: GtidSet,
         followed: Option<String>,
     },
-    /// Put a copy of the old server in the place of all data, which are kept aside; it gets this tablet's accounts and the base.
+    /// Replace all data with a clone of the migration's old server, and give it this tablet's accounts. The previous
+    /// data are set aside.
     CloneOldServer(Box<Follow>),
-    /// Make the channel to the old server, or stop the one that is there, and start it from what is applied.
+    /// Create the replication channel to the migration's old server, or stop the existing one, and start from the
+    /// applied position.
     FollowOldServer(Box<Follow>),
     /// Disconnect applications: `offline_mode`.
     CutSessions,
     RestoreSessions,
-    /// `super_read_only=1`, with a limit, in a way that cannot take effect later.
+    /// Set `super_read_only=1` with a timeout, making sure that a timed-out statement cannot take effect later.
     CloseServer,
-    /// The same for a planned demotion: transactions still open are killed first, waiting commits make it fail.
+    /// Set `super_read_only=1` for a switchover. Kills open transactions first, and fails if commits are waiting.
     CloseForDemotion,
     /// `super_read_only=0`, `read_only=1`: the agent may write, applications may not.
     OpenForAgent,
-    /// `read_only=0`.
+    /// Set `read_only=0`, so that applications can write.
     OpenForAll,
-    /// STOP, and where that is late cut the thread's connection (what is half received is owed to nobody) and STOP again.
+    /// Stop the IO thread. On a timeout, kill its connection (a partly received transaction is not needed) and retry.
     StopIoThread,
     StartIoThread,
     StartSqlThread,
-    /// Stop both threads and forget the channel. Only when everything received is applied, or is recorded as lost.
+    /// Stop both replication threads and remove the channel. The relay log must be fully applied, or recorded as lost.
     ResetReplication,
     /// Configure a channel where there is none, with GTID auto-position.
     ConfigureChannel {
@@ -111,13 +113,13 @@ pub enum Action {
     SetReplicaSemiSync {
         enabled: bool,
     },
-    /// Other tablets can replicate from here with these accounts and no others. They are in no binary log and wait for nobody.
+    /// Let exactly these replication accounts connect. The statements are not logged, and need no acknowledgement.
     SettleAccounts {
         open: Vec<String>,
     },
-    /// The routers' users have accounts here with their rights, in no binary log either; as many as find time. It says itself when it is due.
+    /// Create and update the routers' users' MySQL accounts, unlogged, as far as time allows. `Users::due` requests it.
     SettleUsers,
-    /// Nobody can connect with these accounts, and no connection of theirs is left when this has succeeded.
+    /// Lock these accounts. After success they cannot connect, and have no connections left.
     LockOut {
         accounts: Vec<String>,
     },
@@ -125,11 +127,11 @@ pub enum Action {
         acks: u32,
     },
     DisableSourceSemiSync,
-    /// Start work that runs beside the actions.
+    /// Start background work, which runs concurrently with later actions.
     StartWork(Work),
 }
 
-/// That an action failed, and how often in a row.
+/// A failed action, with its number of consecutive failures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub action: Action,
@@ -139,7 +141,7 @@ pub struct Failure {
 }
 
 impl Action {
-    /// What must be persisted when it has succeeded, unless the shell says something else.
+    /// The record to persist after this action succeeds, unless the supervisor returns another one.
     pub fn on_success(&self) -> Option<Record> {
         match self {
             Action::CutTail { .. } => Some(Record::TailCut),
@@ -148,8 +150,8 @@ impl Action {
         }
     }
 
-    /// Puts into `observed` all that its success changes there, where that is known without another look: on the way to a new primary,
-    /// where writers wait for each look. Whether it was known.
+    /// Updates `observed` with the effect of this action's success, if that is predictable, and returns whether it was.
+    /// This saves querying mysqld between the steps of a promotion, while writes are waiting.
     pub fn foresee(&self, observed: &mut Observed) -> bool {
         match (self, &mut observed.server) {
             (Action::WriteRoleMarker, _) => observed.role_marker = true,
@@ -165,7 +167,7 @@ impl Action {
                 Some(channel) => {
                     channel.source = source.clone();
                     channel.own_account = true;
-                    // Who is there is not known before it is reached.
+                    // The new source's uuid is unknown until the replica has connected.
                     channel.source_uuid = None;
                 }
                 None => return false,
@@ -184,23 +186,23 @@ impl Action {
         true
     }
 
-    /// How long the shell lets it run. Fencing is short because somebody waits for it; copies are long because data is.
+    /// The action's timeout: short for fencing, which is urgent, and long for clones, which depend on the data size.
     pub fn limit_ms(&self) -> u64 {
         match self {
             Action::CutSessions => 300,
-            // 300 ms for the statement, and the wait for its certain end after a kill.
+            // 300 ms for the statement, plus time to confirm that it has ended after a KILL.
             Action::CloseServer | Action::CloseForDemotion => 4_000,
             // Two times rpl_stop_replica_timeout = 2 s.
             Action::StopIoThread => 5_000,
-            // Whoever it is for tries again anyhow; a full disk or a lock may hold it.
+            // A full disk or a lock may block these statements. Clients that need the accounts retry anyway.
             Action::SettleAccounts { .. } | Action::SettleUsers => 3_000,
             Action::KillMysqld => 10_000,
             Action::InitialiseDataDirectory => 900_000,
             // It may have to read all binary log files, and to copy the newest.
             Action::CutTail { .. } => 24 * 3_600_000,
-            // It is broken off where nothing of it goes on: this is above all that do.
+            // A stalled clone is aborted separately, so this only has to exceed any clone that makes progress.
             Action::Clone { .. } | Action::CloneOldServer(_) => 60 * 24 * 3_600_000,
-            // It may have to finish a large transaction first.
+            // The applier may have to finish a large transaction first.
             Action::FollowOldServer(_) => 3_600_000,
             _ => 5_000,
         }

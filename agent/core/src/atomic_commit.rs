@@ -8,7 +8,7 @@ use vt_proto::{
     ids::ReplicaSetName,
 };
 
-/// A branch is normally prepared for some milliseconds.
+/// A branch that stays prepared for this long is overdue. Normally it is prepared for a few milliseconds.
 pub const OVERDUE_MS: u64 = 400;
 
 /// The pause between two passes that delete decisions and receipts. A receipt stays at least so long.
@@ -19,7 +19,7 @@ pub const CLEANING_MS: u64 = 10_000;
 pub struct Participant {
     pub replica_set: ReplicaSetName,
     pub has_written: bool,
-    /// It began with XA START, under a name that leads to the first participant.
+    /// Whether it began with XA START, with an XID that identifies the first participant.
     pub is_branch: bool,
 }
 
@@ -29,10 +29,10 @@ pub enum Action {
     LockGate,
     /// Inserts the decision row, which stays locked and invisible until `Decide`.
     WriteDecision,
-    /// Ends a branch's statements, and so learns that the participant is still there.
+    /// Runs XA END on a branch, which also checks that the participant is still connected.
     End,
-    /// The same for a branch that will be prepared. It first inserts its receipt, so that MySQL logs it even if it has
-    /// changed no other row, and so that its commit can be proved later.
+    /// Runs XA END on a branch that will be prepared. It first inserts the branch's receipt row, so that MySQL logs the
+    /// branch even if it has changed no other row, and so that its commit can be proved later.
     EndWithReceipt,
     Prepare,
     /// The first participant's COMMIT, which commits the whole transaction.
@@ -41,7 +41,7 @@ pub enum Action {
     Finish,
 }
 
-/// What participants do at the same time. The next round begins when all have succeeded.
+/// Actions that participants run concurrently. The next round begins when all have succeeded.
 pub type Round = Vec<(usize, Action)>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub enum Protocol {
     InTurn,
     TwoPhases {
         rounds: Vec<Round>,
-        /// Where branches are prepared, for the decision row.
+        /// The replica sets on which branches are prepared. They are stored in the decision row.
         prepared_at: Vec<ReplicaSetName>,
     },
     /// The commit must be atomic, and this participant cannot be prepared.
@@ -67,7 +67,8 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
         Some(_) => return Protocol::InTurn,
         None => {}
     }
-    // A snapshot that covers two of the writers locks a gate that is not the last. All lock in the order of the names.
+    // Skip the last writer's gate: a snapshot over two writers always locks an earlier one. Gates are locked in name
+    // order.
     writers.sort_by_key(|it| &participants[*it].replica_set);
     writers.dedup_by_key(|it| &participants[*it].replica_set);
     writers.pop();
@@ -98,15 +99,15 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
 /// What a router knows of a transaction after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOutcome {
-    /// It can never commit, so the router may roll back what it has prepared.
+    /// The transaction can never commit, so the router may roll back its prepared branches.
     RolledBack,
     /// The router must leave the prepared branches to the agents.
     Unknown,
-    /// The agents commit the branches that the router could not. Until they have, the client must not hear OK.
+    /// The transaction is committed. Agents commit the branches that the router could not; only then is the OK sent.
     Committed,
 }
 
-/// `may_have_run`: the router has no proof that the server did not run the statement.
+/// The transaction's outcome after `action` failed. `may_have_run` is true unless the statement certainly did not run.
 pub fn after_failure(action: Action, may_have_run: bool) -> CommitOutcome {
     match action {
         Action::Finish => CommitOutcome::Committed,
@@ -122,7 +123,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Returns the branches that their router seems to have left. Asking too early would only make the agent wait.
+    /// Returns prepared branches that their router seems to have abandoned. Acting too early only makes the agent wait.
     pub fn overdue(&mut self, prepared: Vec<Xid>, now_ms: u64) -> Vec<Xid> {
         let before = std::mem::take(&mut self.since_ms);
         for xid in prepared {
@@ -158,7 +159,7 @@ pub struct Receipts {
 }
 
 impl Receipts {
-    /// More are deleted at once.
+    /// The most receipts that are kept for another pass. Any beyond this number are deleted immediately.
     const KEPT_MAX: usize = 500_000;
 
     pub fn begin_pass(&mut self) {
@@ -176,7 +177,7 @@ impl Receipts {
 mod tests {
     use super::{Action::*, *};
 
-    /// `B`: a branch on b that has written; `b`: one that has only read; `B!`: it is no branch.
+    /// Parses participants. `B` is a branch on replica set b that wrote, `b` only read, and `B!` is not an XA branch.
     fn participants(text: &str) -> Vec<Participant> {
         let of = |word: &str| Participant {
             replica_set: word[..1].to_lowercase().parse().unwrap(),
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn two_phases_are_only_for_two_writers() {
+    fn two_phase_commit_is_not_used_for_one_writer_or_a_writer_that_is_no_branch() {
         for (text, by_default, if_required) in [
             ("a b c", Protocol::InTurn, Protocol::InTurn),
             ("A b c!", Protocol::InTurn, Protocol::InTurn),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_decision_is_locked_before_anything_is_prepared() {
+    fn the_decision_row_is_written_before_any_branch_is_prepared() {
         let expected = Protocol::TwoPhases {
             rounds: vec![
                 vec![(3, LockGate)],
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_branch_is_overdue_once_it_was_seen_twice() {
+    fn a_branch_is_overdue_if_it_is_still_prepared_after_the_time_limit() {
         let xid = |number| Xid {
             id: CommitId(1),
             number,
@@ -234,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receipt_outlives_the_first_pass_that_sees_it() {
+    fn a_receipt_is_deleted_only_in_the_second_pass_that_sees_it() {
         let mut receipts = Receipts::default();
         assert!(!receipts.may_delete(CommitId(2)));
         receipts.begin_pass();
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_stays_while_a_participant_is_silent_or_has_its_branch() {
+    fn a_decision_row_is_kept_while_a_participant_has_not_answered_or_is_still_prepared() {
         let sets = |text: &str| vt_proto::atomic_commit::participants(text.as_bytes());
         let rows = [(1, "b"), (2, "b"), (3, "b,c"), (4, "")].map(|it| (CommitId(it.0), sets(it.1)));
         let prepared = [(sets("b").remove(0), [CommitId(2)].into())].into();

@@ -17,7 +17,7 @@ pub(crate) fn locked_out(goal: &Goal) -> &[String] {
     }
 }
 
-/// Facts that a failover is built on.
+/// The facts that an agent reports about its tablet, and that a failover relies on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
     pub revoked: Option<Epoch>,
@@ -30,7 +30,7 @@ pub struct Claims {
     pub locked_out: Option<Generation>,
 }
 
-/// What may be claimed now.
+/// Returns the claims that the agent can prove now.
 pub fn claims(
     observed: &Observed,
     persisted: &Persisted,
@@ -56,7 +56,7 @@ pub fn claims(
             .map(|desired| desired.generation)
             .filter(|generation| memory.prepared == Some(*generation)),
         serving: serving(observed, persisted, memory),
-        // On disk: else an agent that starts anew would go on from an older order, and acknowledge.
+        // The generation must be on disk, or a restarted agent might resume an old desired state and acknowledge again.
         silent: current
             .filter(|desired| desired.goal == Goal::Revoke)
             .filter(|desired| desired.generation == persisted.generation)
@@ -78,7 +78,7 @@ fn is_candidate(goal: &Goal) -> bool {
     matches!(goal, Goal::Replica { candidacy, .. } if *candidacy == prepares)
 }
 
-/// Those whom the goal refuses were locked out in this life of mysqld, and nobody has been let in since.
+/// Whether the goal's `locked_out` accounts were locked in this run of mysqld, and none has been unlocked since.
 fn are_locked_out(observed: &Observed, memory: &Memory, goal: &Goal) -> bool {
     let refused = locked_out(goal);
     let done = memory.locked_out.as_ref();
@@ -89,7 +89,7 @@ fn are_locked_out(observed: &Observed, memory: &Memory, goal: &Goal) -> bool {
         })
 }
 
-/// The promise is on disk, and a STOP returned under it, or there is no mysqld that could acknowledge.
+/// The promised epoch, if mysqld cannot acknowledge: it is down, or its IO thread was stopped after saving the promise.
 fn revoked(observed: &Observed, persisted: &Persisted, memory: &Memory) -> Option<Epoch> {
     if observed.is_down() {
         return Some(persisted.promised);
@@ -103,14 +103,14 @@ fn revoked(observed: &Observed, persisted: &Persisted, memory: &Memory) -> Optio
     (stopped && off).then_some(persisted.promised)
 }
 
-/// Down behind a fence marker, or closed with no commit waiting.
+/// The promised epoch, if its fence marker exists and mysqld is down, or read-only with no commit waiting.
 fn fenced(observed: &Observed, persisted: &Persisted) -> Option<Epoch> {
     let marked = observed.fence_marker == Some(persisted.promised);
     let shut = observed.is_down() || is_closed(observed);
     (marked && shut).then_some(persisted.promised)
 }
 
-/// `super_read_only` has been reached (it waits for every commit under way) and no commit waits for an acknowledgement.
+/// Whether `super_read_only` is on (setting it waits for running commits) and no commit waits for an acknowledgement.
 pub(crate) fn is_closed(observed: &Observed) -> bool {
     observed
         .server
@@ -118,7 +118,7 @@ pub(crate) fn is_closed(observed: &Observed) -> bool {
         .is_some_and(|server| server.super_read_only && server.wait_sessions == 0)
 }
 
-/// Open in the promised epoch, in the life of mysqld whose first row was acknowledged, with semi-sync in force.
+/// The promised epoch, if the primary is open in it with semi-sync on, and its first row was acked in this mysqld run.
 pub(crate) fn serving(
     observed: &Observed,
     persisted: &Persisted,

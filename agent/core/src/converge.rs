@@ -34,12 +34,12 @@ mod standby;
 #[cfg(test)]
 mod tests;
 
-/// What to do next.
+/// The result of `converge`: the next action, or the reason for waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextStep {
-    /// Nothing: either all is as desired, or `blocked` tells what is awaited.
+    /// `None` if the desired state is reached, or if the agent waits for the reason in `blocked`.
     pub action: Option<Action>,
-    /// Why the desired state is not reached by anything this tablet can do now.
+    /// Why this tablet cannot reach its desired state right now.
     pub blocked: Option<String>,
 }
 
@@ -55,7 +55,7 @@ impl NextStep {
         Self::act(Action::Persist(record))
     }
 
-    /// All is as desired.
+    /// A step that does nothing, because the tablet is in its desired state.
     fn rest() -> Self {
         Self {
             action: None,
@@ -71,7 +71,7 @@ impl NextStep {
     }
 }
 
-/// Everything a rule may look at.
+/// The inputs of the convergence rules.
 pub(crate) struct View<'a> {
     pub(crate) observed: &'a Observed,
     pub(crate) persisted: &'a Persisted,
@@ -80,7 +80,7 @@ pub(crate) struct View<'a> {
     pub(crate) generation: Generation,
     /// The accounts of the other tablets of the replica set that may connect.
     pub(crate) replicas: Vec<String>,
-    /// It replicates for a move, and serves nobody yet.
+    /// Whether the tablet replicates as the target of a move, and serves no clients yet.
     pub(crate) is_seeding: bool,
     pub(crate) now_ms: u64,
 }
@@ -93,7 +93,7 @@ impl View<'_> {
             .map_or(0, |(_, since_ms)| self.now_ms.saturating_sub(since_ms))
     }
 
-    /// Takes an action unless it failed a moment ago.
+    /// Returns a step that runs `action`, or a blocked step during the retry delay after it failed.
     pub(crate) fn attempt(&self, action: Action) -> NextStep {
         match self.memory.pause(&action, self.now_ms) {
             Some(why) => NextStep::blocked(why),
@@ -146,7 +146,7 @@ pub fn converge(
     if let Some(kill) = fence::kill_first(&view, &desired.goal, &promise) {
         return kill;
     }
-    // An agent that starts anew must not go on from an older order than what it has claimed under this one.
+    // Persist these generations first, so that a restarted agent cannot resume an older state that breaks its claims.
     let binds = matches!(desired.goal, Goal::Demote { .. } | Goal::Revoke)
         || !locked_out(&desired.goal).is_empty();
     let is_unheard = persisted.generation < desired.generation;
@@ -159,13 +159,13 @@ pub fn converge(
             .or_else(|| seed::step(&view, desired))
             .unwrap_or_else(|| pursue(&view, &desired.goal)),
     };
-    // Somebody waits for what is under way; writing it down may wait until there is nothing to do.
+    // Actions are more urgent than saving the desired state, so save it only when there is nothing else to do.
     if step.action.is_some() || view.goal_age_ms() < QUIET_MS {
         return step;
     }
     let due = match memory.kept == Some(desired.generation) {
         _ if is_unheard => promise,
-        // After the number: what is kept with an older one than is written down is out of date.
+        // Save the desired state only after its generation is on disk. A saved state of an older generation is ignored.
         false => Action::KeepOrder {
             generation: desired.generation,
         },
@@ -177,7 +177,7 @@ pub fn converge(
     }
 }
 
-/// A desired state that has been followed so long without anything to do is written down.
+/// A desired state is saved on disk once it is this old and needs no action.
 const QUIET_MS: u64 = 500;
 
 fn promise(observed: &Observed, persisted: &Persisted, desired: &Desired) -> Action {
@@ -238,8 +238,8 @@ fn pursue(view: &View<'_>, goal: &Goal) -> NextStep {
     }
 }
 
-/// Nobody has said what is desired: leave mysqld as it is. The first data directory may be made meanwhile, that binds nobody; in the
-/// place of lost data one is made for a replica only.
+/// Without a desired state, mysqld is left alone. Creating the very first data directory is harmless, so that is done;
+/// a lost one is recreated only for a replica.
 fn without_orders(view: &View<'_>) -> NextStep {
     match view.observed.process {
         Process::Absent if view.observed.incarnation == Incarnation::ZERO => {
@@ -249,11 +249,11 @@ fn without_orders(view: &View<'_>) -> NextStep {
     }
 }
 
-/// mysqld must run and answer; it may be started because nothing of it can be un-acknowledged.
-/// `Err` is what to do or to wait for first.
+/// Returns the server if mysqld runs and responds, or else the step to take or wait for first. Call it only when
+/// starting mysqld cannot commit unacknowledged writes.
 fn running<'a>(view: &View<'a>) -> Result<&'a Server, NextStep> {
     match &view.observed.process {
-        // What was acknowledged went with the data that these take the place of.
+        // The data directory is gone. Before creating a new one, record that acknowledged writes may be lost.
         Process::Absent if !view.persisted.replaced => Err(NextStep::record(Record::InDoubt)),
         Process::Absent => Err(view.attempt(Action::InitialiseDataDirectory)),
         Process::Held { why } => Err(NextStep::blocked(why.clone())),
@@ -271,10 +271,10 @@ fn running<'a>(view: &View<'a>) -> Result<&'a Server, NextStep> {
     }
 }
 
-/// A mysqld that has answered in this life, and has not for so long, does not come back by itself.
+/// A mysqld that responded earlier in this run, but not for this long, is considered hung and is killed.
 const HUNG_MS: u64 = 60_000;
 
-/// Starts mysqld, with a pause where it is in a crash loop.
+/// Starts mysqld, after a delay if it is in a crash loop.
 fn start(view: &View<'_>) -> NextStep {
     match view.memory.crash_loop(view.now_ms) {
         Some(times) => {
@@ -290,7 +290,7 @@ fn start(view: &View<'_>) -> NextStep {
     }
 }
 
-/// Without a number: the text is told again whenever it changes.
+/// Waits for mysqld to respond. The message has no duration, because it is reported again whenever it changes.
 fn answering(view: &View<'_>) -> NextStep {
     NextStep::blocked(match view.observed.unresponsive_ms {
         Some(_) => "mysqld does not respond",
@@ -298,14 +298,14 @@ fn answering(view: &View<'_>) -> NextStep {
     })
 }
 
-/// The applier goes on in every goal but that of an open primary: what is received must be applied before it is needed.
+/// Restarts a stopped SQL thread. Every goal but an open primary needs it, so that the relay log is applied in advance.
 fn keep_applying(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let channel = server.channel.as_ref()?;
     if channel.sql != ThreadState::Off {
         return None;
     }
     match &channel.sql_error {
-        // Tried again, slowly: some errors heal, and a stopped applier has no other owner.
+        // Retry slowly: some errors are transient, and nothing else restarts a stopped applier.
         Some((code, text)) if view.goal_age_ms() % APPLIER_RETRY_MS >= APPLIER_RETRY_WINDOW_MS => {
             Some(NextStep::blocked(format!(
                 "the replication SQL thread has stopped: {text} (error {code})"
@@ -315,15 +315,15 @@ fn keep_applying(view: &View<'_>, server: &Server) -> Option<NextStep> {
     }
 }
 
-/// The relay log was put at risk and is still there.
+/// Marks the tablet as intact again if a relay log that was recorded as at risk turns out to be complete.
 fn vouch(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let at_risk = view.memory.at_risk.as_ref()?;
     let is_whole = view.persisted.replaced && server.received.contains(at_risk);
     is_whole.then(|| acks(view, server))
 }
 
-/// What an acker has received may be lost with its disk, or was, with older data in its place. Written down while mysqld still runs; while that
-/// fails, all else goes on.
+/// Records that an acker may have lost acknowledged writes, because its disk fails or its data were replaced by older
+/// data. This is done while mysqld still runs. A failure to record it does not block other steps.
 fn doubt_data(view: &View<'_>) -> Option<NextStep> {
     let probe = view.observed.disk_probe.as_ref();
     let is_failing = probe.is_some_and(|probe| probe.state == DiskState::Failed);
@@ -334,7 +334,7 @@ fn doubt_data(view: &View<'_>) -> Option<NextStep> {
     (is_failing && is_intact && !waits).then(|| view.attempt(action))
 }
 
-/// It answers for what it acknowledged, and acknowledges.
+/// Records that the tablet has every write that it acknowledged, so that failovers can rely on it as an acker.
 fn acks(view: &View<'_>, server: &Server) -> NextStep {
     NextStep::record(Record::Acks {
         boot_id: view.observed.boot_id.clone(),
@@ -342,22 +342,22 @@ fn acks(view: &View<'_>, server: &Server) -> NextStep {
     })
 }
 
-/// The others' accounts, before they are needed: whoever is refused tries again only after a second. While it fails, all else goes on.
+/// Creates the other tablets' accounts early, as a refused replica waits a second to retry. A failure blocks nothing.
 fn settle_accounts(view: &View<'_>) -> Option<NextStep> {
     let action = unsettled_accounts(view)?;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
     (!waits).then(|| view.attempt(action))
 }
 
-/// The accounts of the routers' users, once nobody waits for anything else. While it fails, all else goes on.
+/// Updates the accounts of the routers' users, once nothing more urgent is left. A failure blocks nothing else.
 fn settle_users(view: &View<'_>) -> Option<NextStep> {
     let action = Action::SettleUsers;
     let waits = view.memory.pause(&action, view.now_ms).is_some();
-    // Each attempt stalls an applier that has a clone's backlog to work off.
+    // Not while seeding: each attempt stalls the applier, which has the backlog of a clone to apply.
     (view.observed.users.due && !waits && !view.is_seeding).then(|| view.attempt(action))
 }
 
-/// What makes the accounts those of the tablets that there are.
+/// The action that makes the replication accounts match the replica set's tablets, if they may differ.
 fn unsettled_accounts(view: &View<'_>) -> Option<Action> {
     let known = view.memory.accounts.as_ref();
     let is_settled = known.is_some_and(|(life, accounts)| {
@@ -379,11 +379,11 @@ fn admitted(desired: &Desired) -> Vec<String> {
 
 /// An applier that stopped with an error is started again this often.
 const APPLIER_RETRY_MS: u64 = 10_000;
-/// Within this part of the period; wider than the shell's pause between two steps.
+/// The part of each retry period in which a restart is tried. It is longer than the supervisor's pause between steps.
 const APPLIER_RETRY_WINDOW_MS: u64 = 300;
 
-/// Everything that was kept of all finished epochs, if an epoch from `since` on is among them.
-/// Each `kept` is the whole start of the following epoch, so that the newest contains the others.
+/// The GTIDs kept from all finished epochs, or `None` if the history has no epoch from `since` on. Each `kept` is the
+/// whole starting set of the next epoch, so the newest contains the others.
 fn kept_since(history: &[FinishedEpoch], since: Epoch) -> Option<GtidSet> {
     history
         .iter()

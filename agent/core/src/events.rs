@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 /// The schema of an event, and its own name.
 pub type Name = (String, String);
 
-/// As the server has it.
+/// A scheduled event's status in the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     Enabled,
-    /// It came with a copy of another server, which may have disabled it since without a word in the binary log.
+    /// Enabled in data cloned from another server, which may have disabled it since without writing to the binary log.
     EnabledInCopy,
     Disabled,
-    /// It came by replication.
+    /// The event arrived by replication, so it is disabled on the replica.
     Received,
 }
 
@@ -23,12 +23,12 @@ pub enum Status {
 pub enum Change {
     /// Enable or disable the event.
     Switch(Name, bool),
-    /// Note whether it is enabled.
+    /// Record in the replicated table whether the event is enabled.
     Note(Name, bool),
     Forget(Name),
 }
 
-/// What makes the events and the notes agree. An event without a note is new, and new events are enabled.
+/// The changes that make the events match their recorded statuses. An event without a record is new, and is enabled.
 pub fn changes(events: &BTreeMap<Name, Status>, notes: &BTreeMap<Name, bool>) -> Vec<Change> {
     let change = |(name, status): (&Name, &Status)| {
         let (noted, is_enabled) = (notes.get(name).copied(), *status != Status::Disabled);
@@ -48,7 +48,7 @@ mod tests {
     use super::{Change::*, Status::*, *};
 
     #[test]
-    fn a_new_primary_runs_what_the_one_before_ran() {
+    fn a_new_primary_enables_the_events_that_were_enabled_on_the_old_one() {
         let name = || ("shop".to_owned(), "purge".to_owned());
         for (status, noted, expected) in [
             (Some(Enabled), None, Some(Note(name(), true))),

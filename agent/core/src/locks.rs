@@ -14,47 +14,47 @@ use crate::observed::Server;
 
 /// The default of `applier_wait_max_s`.
 pub const APPLIER_WAIT_MS_DEFAULT: u64 = 5_000;
-/// The object and the mode of all row locks.
+/// The placeholder used as both `object` and `mode` of every row lock.
 pub const ROW: &str = "a row";
-/// InnoDB gives a wait for a row up after 50 s. The applier then begins again, so it would never reach a longer limit.
+/// InnoDB's row lock wait times out after 50 s and the applier retries, so a longer limit would never be reached.
 const ROW_WAIT_MS_MAX: u64 = 40_000;
-/// A holder that waits itself is followed through so many queues; a circle has no head.
+/// How many steps a chain of waiting lock holders is followed. The limit stops the search in a cycle.
 const CHAIN_MAX: usize = 8;
 
-/// A connection of mysqld.
+/// A client or system connection in mysqld.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// As in the process list.
+    /// The connection id, as in the process list.
     pub id: u64,
     pub user: String,
     pub is_applier: bool,
-    /// An application's: not of an agent, a backup or the host's root user.
+    /// Whether it belongs to an application, and not to an agent, a backup or the host's root user.
     pub is_client: bool,
-    /// None while a statement runs.
+    /// How long the session has been idle. `None` while a statement runs.
     pub idle_ms: Option<u64>,
 }
 
 /// A lock that a session has or waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// As in `table shop.orders`.
+    /// The locked object, such as `table shop.orders`.
     pub object: String,
-    /// As `performance_schema.metadata_locks` names it.
+    /// The lock type, as named in `performance_schema.metadata_locks`.
     pub mode: String,
     pub is_granted: bool,
-    /// Tells one wait of a session from its next one.
+    /// An id that distinguishes successive lock waits of the same session.
     pub event: u64,
     pub session: Session,
 }
 
-/// What depends on a server's applier.
+/// How urgent it is that a server's applier makes progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applier {
-    /// The server replicates from nobody.
+    /// The server is not a replica.
     Absent,
-    /// It may wait for a client up to the limit.
+    /// Normal replication: the applier may wait for a client's lock up to the configured limit.
     Running,
-    /// Writers wait until it has applied its relay log.
+    /// Application writes are waiting until the applier has applied the relay log.
     Awaited,
 }
 
@@ -74,7 +74,7 @@ impl Applier {
         }
     }
 
-    /// How long it may wait for a client, where the setting says `configured_ms`.
+    /// How long the applier may wait for a client's lock, given the configured limit.
     pub fn limit_ms(self, configured_ms: u64) -> u64 {
         match self {
             Self::Awaited => 0,
@@ -83,22 +83,22 @@ impl Applier {
     }
 }
 
-/// One KILL.
+/// A session to kill because it blocks the applier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kill {
     pub session: Session,
-    /// What the applier waits for.
+    /// The locked object that the applier waits for.
     pub object: String,
-    /// KILL QUERY. It comes first because the last bytes for a killed connection can reach a client that logs in at that moment.
+    /// Use KILL QUERY. It is tried first, as a killed connection's last bytes can reach a client that is logging in.
     pub is_statement_only: bool,
 }
 
-/// What one look at the locks leaves to the next.
+/// The state kept between two polls of the locks.
 #[derive(Clone, Debug, Default)]
 pub struct LockWatch {
     /// When each wait was first seen. The process list cannot say it: an applier's time there is the age of its transaction.
     since_ms: BTreeMap<(u64, u64, String), u64>,
-    /// The sessions that got a KILL at the last look.
+    /// The sessions that got a KILL at the last poll.
     killed: BTreeSet<u64>,
 }
 
@@ -107,7 +107,7 @@ fn key(wait: &Lock) -> (u64, u64, String) {
 }
 
 impl LockWatch {
-    /// Notes the waits among `locks`, and names the clients that have blocked the applier for `limit_ms`.
+    /// Records the waits among `locks`, and returns the clients that have blocked the applier for `limit_ms`.
     pub fn look(&mut self, locks: &[Lock], limit_ms: u64, now_ms: u64) -> Vec<Kill> {
         let before = std::mem::take(&mut self.since_ms);
         let waits = locks.iter().filter(|lock| !lock.is_granted);
@@ -138,7 +138,7 @@ impl LockWatch {
         kills.into_values().collect()
     }
 
-    /// The queue with the longest wait, of the `locks` of the last look. A wait that only this look has seen makes none.
+    /// The lock queue with the longest wait, given the last poll's `locks`. Waits first seen in that poll are ignored.
     pub fn queue(&self, locks: &[Lock], now_ms: u64) -> Option<LockQueue> {
         let waits = locks.iter().filter(|lock| !lock.is_granted);
         let oldest = waits
@@ -170,7 +170,7 @@ impl LockWatch {
     }
 }
 
-/// The session to end so that the queue for `object` moves: one that blocks it and waits for nobody, the longest idle first.
+/// The session to kill to unblock `object`: a blocker that is not itself waiting, preferring the longest idle.
 fn head<'a>(locks: &'a [Lock], mut object: &'a str) -> Option<&'a Session> {
     let waits = locks.iter().filter(|lock| !lock.is_granted);
     let wanted: BTreeMap<u64, &str> = waits

@@ -13,30 +13,30 @@ use crate::{
     persisted::{Persisted, Record},
 };
 
-/// An action that failed is tried again after this, doubled with each failure.
+/// The first retry delay of a failed action. It doubles with each failure.
 pub const RETRY_MS_MIN: u64 = 100;
-/// A longer pause would only delay the healing once its cause is gone.
+/// The longest retry delay. A longer one would only slow recovery once the cause is gone.
 pub const RETRY_MS_MAX: u64 = 5_000;
-/// A mysqld that lives so long is not in a crash loop.
+/// A mysqld that runs for this long is not in a crash loop.
 const CRASH_LOOP_MS: u64 = 60_000;
-/// From one start to the next in a crash loop: at first, and at most.
+/// The first and the longest delay between restarts in a crash loop.
 const START_PAUSE_MS_MIN: u64 = 1_000;
 const START_PAUSE_MS_MAX: u64 = 60_000;
-/// A thread that runs so long after its start has been accepted by the source.
+/// An IO thread that still runs this long after its start counts as accepted by the source.
 const SETTLED_MS: u64 = 1_000;
-/// Commits that wait so long are late: an acknowledgement takes a round trip and a write to a disk.
+/// Commits that wait this long are late: an acknowledgement only takes a round trip and a disk write.
 const LATE_MS: u64 = 1_000;
-/// From one push to the next while nothing is released: at first, and at most. Each leaves a session waiting.
+/// The first and longest delay between `Work::Push` writes while commits stay blocked. Each leaves a session waiting.
 const PUSH_PAUSE_MS_MIN: u64 = 1_000;
 const PUSH_PAUSE_MS_MAX: u64 = 60_000;
-/// From one copy that failed to the next: a donor serves one at a time, and each try opens and closes this server.
+/// The delay after a failed clone: a donor serves one clone at a time, and each attempt opens and closes this server.
 const CLONE_PAUSE_MS: u64 = 5_000;
 /// Source errors that START REPLICA does not heal: purged binary logs, or transactions here that the source lacks.
 const FATAL_IO_ERRORS: [u32; 2] = [1236, 13_114];
 
-/// An applier that has stopped on an error and gets no further for so long needs other data: longer than from one restart to the next.
+/// An applier that makes no progress for this long after an error is stuck. This exceeds the interval between restarts.
 const APPLIER_PATIENCE_MS: u64 = 15_000;
-/// From one copy to the next because applying does not go on: what copies do not heal must not load the source for ever.
+/// The least time between clones for a stuck applier, so an error that no clone fixes does not keep loading the source.
 const COPY_PAUSE_MS: u64 = 600_000;
 
 /// An applier that stopped on an error and has applied nothing since.
@@ -44,59 +44,59 @@ const COPY_PAUSE_MS: u64 = 600_000;
 pub struct Stopped {
     pub executed: GtidSet,
     pub since_ms: u64,
-    /// For so long that starting it again is known not to help.
+    /// Whether the applier has been stopped for so long that restarting it is known not to help.
     pub stuck: bool,
 }
 
-/// Commits that wait for acknowledgements, none of which has been released since.
+/// A period in which commits wait for acknowledgements, and none of them is released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// What was executed: it grows with each release.
+    /// `gtid_executed` when the wait began. It grows whenever a commit is released.
     pub executed: GtidSet,
     pub since_ms: u64,
-    /// How many pushes there were, and when the last one was.
+    /// How many `Work::Push` writes were started during this wait, and when the last one was.
     pub pushes: u32,
     pub pushed_ms: u64,
 }
 
-/// The agent's memory of this life.
+/// What the agent remembers until its process exits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// STOP REPLICA IO_THREAD has returned under this promise in this life of mysqld, and nothing has started it since.
+    /// The promised epoch and mysqld run in which STOP REPLICA IO_THREAD returned, unless the thread was started since.
     pub io_stopped: Option<(Epoch, Incarnation)>,
     /// When the desired state of this generation was first seen.
     pub goal_since: Option<(Generation, u64)>,
-    /// The desired state of this generation is kept on disk.
+    /// The generation of the desired state that is saved on disk.
     pub kept: Option<Generation>,
     /// The latest failure, until the same action succeeds or another is taken.
     pub failure: Option<Failure>,
-    /// When the last copy failed, and why.
+    /// When the last clone failed, and why.
     pub clone_failure: Option<(u64, String)>,
-    /// Work under way.
+    /// The background work that is running.
     pub work: Option<Work>,
     /// The latest work that failed, and when.
     pub work_failure: Option<(Work, String, u64)>,
-    /// The epoch and life for which a new binary log was begun, or could not be.
+    /// The epoch and mysqld run in which rotating the binary log was tried, successfully or not.
     pub rotated: Option<(Epoch, Incarnation)>,
-    /// The desired state under which the binary log was last seen to be short, or could not be made so.
+    /// The generation for which a switchover candidate last tried to rotate its binary log, successfully or not.
     pub prepared: Option<Generation>,
-    /// The epoch and life whose first row was acknowledged.
+    /// The epoch and mysqld run in which the primary's first row was acknowledged.
     pub term_row: Option<(Epoch, Incarnation)>,
-    /// The desired state with `confirm` under which a row is being written, beside other work.
+    /// The generation for which a `Work::Confirm` row is being written, concurrently with other work.
     pub confirming: Option<Generation>,
-    /// When the latest one failed, if it did.
+    /// When the latest `Work::Confirm` write failed, if it did.
     pub confirm_failed_ms: Option<u64>,
-    /// The desired state with `confirm` under which a row was written and acknowledged.
+    /// The generation for which a `Work::Confirm` row was written and acknowledged.
     pub confirmed: Option<Generation>,
-    /// Who has an account here, in this life of mysqld.
+    /// The replication accounts that were set up, and the mysqld run in which that was done.
     pub accounts: Option<(Incarnation, Vec<String>)>,
-    /// Who is locked out here, in this life of mysqld.
+    /// The replication accounts that were locked out, and the mysqld run in which that was done.
     pub locked_out: Option<(Incarnation, Vec<String>)>,
-    /// Commits that wait now.
+    /// Set while commits are waiting for acknowledgements.
     pub waiting: Option<Waiting>,
-    /// The newest acker's connection that a push was for, in this life of mysqld.
+    /// The mysqld run and the newest acker connection for which a `Work::Push` row was written.
     pub pushed: Option<(Incarnation, u64)>,
-    /// Since when the source refuses this tablet.
+    /// Since when the source has been refusing this tablet.
     pub io_fatal_since_ms: Option<u64>,
     /// When the IO thread was started last.
     pub io_started_ms: Option<u64>,
@@ -104,17 +104,17 @@ pub struct Memory {
     pub sql_started_ms: Option<u64>,
     /// The applier has stopped on an error, and where.
     pub stopped: Option<Stopped>,
-    /// What was received when the relay log was put at risk; while it is still there, nothing was lost.
+    /// The received GTIDs when the relay log was put at risk. If the server still has them, nothing was lost.
     pub at_risk: Option<GtidSet>,
-    /// The server that answered last, and what it had applied.
+    /// The `server_uuid` and the applied GTIDs at the last observation.
     pub data: Option<(String, GtidSet)>,
-    /// What it had applied and has no more: somebody has put older data in the place of its own.
+    /// Transactions that the server had applied but no longer has, because its data were replaced by an older copy.
     pub set_back: GtidSet,
-    /// When the data were last given up because applying did not go on; a copy for another reason does not count.
+    /// When a stuck applier last caused a clone. Clones for other reasons do not count.
     pub given_up_ms: Option<u64>,
-    /// When mysqld was started last, and how many times in a row soon after the start before.
+    /// When mysqld was last started, and how many starts in a row came soon after the previous one.
     pub mysqld_started: Option<(u64, u32)>,
-    /// In how many lives of mysqld a copy of the old server has failed under this order, the last of them, and the error.
+    /// For failed clones of the old server in this desired state: the count of mysqld runs, the last run and the error.
     pub old_copies_failed: Option<(u32, Incarnation, String)>,
 }
 
@@ -132,7 +132,7 @@ impl Memory {
         }
     }
 
-    /// The highest generation heard of, written down or not.
+    /// The highest generation received, whether persisted or not.
     pub fn heard(&self, persisted: &Persisted) -> Generation {
         let newest = self.goal_since.map(|(generation, _)| generation);
         newest.map_or(persisted.generation, |newest| {
@@ -140,7 +140,7 @@ impl Memory {
         })
     }
 
-    /// Notes what an observation tells about the past.
+    /// Updates the memory from a new observation.
     pub fn look(&mut self, observed: &Observed, now_ms: u64) {
         let fatal = observed
             .channel()
@@ -168,7 +168,7 @@ impl Memory {
         let Some(server) = &observed.server else {
             return;
         };
-        // What is cut off or copied comes with another uuid.
+        // Truncating the binary log or cloning changes the uuid, so neither is mistaken for a return to older data.
         let known = self.data.take();
         let known = known.filter(|(uuid, _)| *uuid == server.server_uuid);
         let before = known.map(|(_, executed)| self.set_back.union(&executed));
@@ -176,7 +176,8 @@ impl Memory {
         self.data = Some((server.server_uuid.clone(), server.executed.clone()));
     }
 
-    /// Each start of the thread takes its error away for a moment; applied transactions, or a thread that goes on, do so for good.
+    /// Tracks a stopped applier. A restart clears its error briefly, so only progress or a thread that keeps running
+    /// resets this.
     fn look_at_applier(&mut self, observed: &Observed, now_ms: u64) {
         let Some(server) = &observed.server else {
             return;
@@ -193,7 +194,7 @@ impl Memory {
         let known = known.filter(|it| it.executed == server.executed);
         let known = known.filter(|_| has_failed || !is_settled);
         self.stopped = match known {
-            // What waits for its disk is no matter of its data.
+            // An applier that fails because of a bad disk does not count as stuck: its data are not the cause.
             _ if observed.has_bad_disk() => None,
             Some(stopped) => Some(Stopped {
                 stuck: now_ms.saturating_sub(stopped.since_ms) >= APPLIER_PATIENCE_MS,
@@ -208,12 +209,12 @@ impl Memory {
         };
     }
 
-    /// Applying has stopped on an error, and starting it again has not helped.
+    /// Whether the applier has stopped with an error, and restarting it has not helped.
     pub fn is_stuck(&self) -> bool {
         self.stopped.as_ref().is_some_and(|it| it.stuck)
     }
 
-    /// Whether the data may be replaced because applying does not go on.
+    /// Whether the tablet may be cloned now because its applier is stuck.
     pub fn copy_is_due(&self, now_ms: u64) -> bool {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < COPY_PAUSE_MS;
         self.is_stuck() && !self.given_up_ms.is_some_and(is_recent)
@@ -236,14 +237,14 @@ impl Memory {
         }
     }
 
-    /// Commits wait, and nothing was released for longer than an acknowledgement takes.
+    /// Whether commits are waiting, and none has been released for longer than an acknowledgement takes.
     pub fn is_late(&self, now_ms: u64) -> bool {
         self.waiting
             .as_ref()
             .is_some_and(|it| now_ms.saturating_sub(it.since_ms) >= LATE_MS)
     }
 
-    /// Whether to push for the acker that is connected: once for each connection, because it acknowledges whatever comes over it.
+    /// Whether a `Work::Push` write is due. One per acker connection is enough, as all received on it is acknowledged.
     pub fn push_is_due(&self, incarnation: Incarnation, acker: u64, now_ms: u64) -> bool {
         let Some(waiting) = self.waiting.as_ref().filter(|_| self.is_late(now_ms)) else {
             return false;
@@ -256,13 +257,13 @@ impl Memory {
         now_ms.saturating_sub(waiting.pushed_ms) >= pause_ms && !self.pushed.is_some_and(known)
     }
 
-    /// Whether the last start of the IO thread is that long ago, or was not in this life of the agent.
+    /// Whether the IO thread was last started at least `at_least_ms` ago, or before the agent started.
     pub fn io_runs_since(&self, now_ms: u64, at_least_ms: u64) -> bool {
         self.io_started_ms
             .is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= at_least_ms)
     }
 
-    /// These failures are remembered beyond the next action that succeeds.
+    /// Records a failed clone. Unlike other failures, it is not cleared by the next successful action.
     fn note_failed_copy(&mut self, action: &Action, error: &str, life: Incarnation, now_ms: u64) {
         match action {
             Action::Clone { .. } => self.clone_failure = Some((now_ms, error.to_owned())),
@@ -277,7 +278,7 @@ impl Memory {
         }
     }
 
-    /// Notes how an action ended. `promised` and `incarnation` are those it was taken under.
+    /// Records an action's result. `promised` and `incarnation` are the values from when the action started.
     pub fn note(
         &mut self,
         action: &Action,
@@ -296,7 +297,7 @@ impl Memory {
                 at_ms: now_ms,
                 count: before.map_or(1, |past| past.count.saturating_add(1)),
             });
-            // Whether it took effect is not known.
+            // A failed action may still have taken effect.
             if matches!(action, Action::StartIoThread) {
                 self.io_stopped = None;
             }
@@ -310,7 +311,7 @@ impl Memory {
                 self.io_started_ms = Some(now_ms);
             }
             Action::StartSqlThread => self.sql_started_ms = Some(now_ms),
-            // From now on it answers for nothing until it has caught up.
+            // From now on, failovers ignore this tablet until it has caught up.
             Action::Persist(Record::InDoubt) => {
                 self.set_back = GtidSet::new();
                 self.at_risk = None;
@@ -353,7 +354,8 @@ impl Memory {
         }
     }
 
-    /// What is opened is locked no more, and the other way round. One that failed may have been carried out, or may be yet.
+    /// Tracks which accounts are unlocked or locked. After a failure that is unknown: the action may have run, or may
+    /// still run.
     fn note_accounts(&mut self, action: &Action, incarnation: Incarnation, is_done: bool) {
         match action {
             Action::SettleAccounts { open } => {
@@ -371,14 +373,14 @@ impl Memory {
         }
     }
 
-    /// Notes how work ended.
+    /// Records the result of background work.
     pub fn work_ended(&mut self, work: &Work, outcome: Result<(), String>, now_ms: u64) {
         if let Work::Push {
             incarnation, acker, ..
         } = work
         {
             if outcome.is_err() && self.pushed == Some((*incarnation, *acker)) {
-                // Due again after its pause.
+                // The write is retried after its delay.
                 self.pushed = None;
             }
             return;
@@ -415,20 +417,20 @@ impl Memory {
         }
     }
 
-    /// How often mysqld has ended soon after its start, if it must not be started yet: restarts without a pause would only burn the host.
+    /// The number of quick mysqld exits in a row, if the next start must still wait so as not to overload the host.
     pub fn crash_loop(&self, now_ms: u64) -> Option<u32> {
         let (at_ms, quick) = self.mysqld_started.filter(|(_, quick)| *quick > 0)?;
         let pause_ms = (START_PAUSE_MS_MIN << (quick - 1).min(16)).min(START_PAUSE_MS_MAX);
         (now_ms.saturating_sub(at_ms) < pause_ms).then_some(quick)
     }
 
-    /// Why the next copy must still wait, if it must.
+    /// The last clone's error, if its retry delay has not passed yet.
     pub fn clone_pause(&self, now_ms: u64) -> Option<&str> {
         let (at_ms, error) = self.clone_failure.as_ref()?;
         (now_ms.saturating_sub(*at_ms) < CLONE_PAUSE_MS).then_some(error)
     }
 
-    /// How often this action has just failed in a row.
+    /// The number of consecutive failures of this action.
     pub fn failures_of(&self, action: &Action) -> u32 {
         self.failure
             .as_ref()
@@ -436,7 +438,7 @@ impl Memory {
             .map_or(0, |past| past.count)
     }
 
-    /// Why this action must still wait, if it must.
+    /// The reason to wait, if this action has failed and its retry delay has not passed yet.
     pub fn pause(&self, action: &Action, now_ms: u64) -> Option<String> {
         let past = self
             .failure

@@ -13,13 +13,13 @@ use vt_proto::{
 /// mysqld's process, as the guard knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Process {
-    /// There are no data, and none are missing: they may be made.
+    /// There is no data directory, and none is expected, so one may be initialised.
     Absent,
-    /// It does not run and nobody but this agent starts it. `how` tells how its last life ended, if the guard saw that.
+    /// mysqld is not running, and only this agent starts it. `how` says how it last exited, if the guard saw that.
     Down { how: Option<String> },
-    /// It cannot be started: its data are missing, or nobody can look at them; the text says which and what to do.
+    /// mysqld cannot be started, because its data are missing or unreadable. `why` says which, and what to do.
     Held { why: String },
-    /// It runs.
+    /// mysqld is running.
     Up,
 }
 
@@ -27,44 +27,44 @@ pub enum Process {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Channel {
     pub source: Endpoint,
-    /// It connects with the account of this very tablet; one that came with copied data does not.
+    /// Whether the channel uses this tablet's own account. A channel that came with copied data does not.
     pub own_account: bool,
-    /// The server that the last connection to the source reached; none before the first.
+    /// The `server_uuid` of the source at the last connection. `None` before the first.
     pub source_uuid: Option<String>,
     pub io: ThreadState,
     pub sql: ThreadState,
     pub io_error: Option<(u32, String)>,
     pub sql_error: Option<(u32, String)>,
-    /// What the source had executed at some moment since this connection began; only asked for while it matters.
+    /// The source's `gtid_executed` at some point during this connection. Queried only when needed.
     pub source_executed: Option<GtidSet>,
     pub heartbeat_age_ms: Option<u64>,
     pub lag_ms: Option<u64>,
-    /// Set where the source is an old server outside the cluster.
+    /// Set if the source is a migration's old server, outside the cluster.
     pub foreign: Option<Box<Foreign>>,
 }
 
-/// What is known of a channel to an old server.
+/// The state of a replication channel to a migration's old server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Foreign {
-    /// How far its binary log is applied; none where it has GTIDs.
+    /// The applied position in the old server's binary log. `None` if that server uses GTIDs.
     pub applied: Option<Position>,
-    /// What it said a moment ago, or why it did not; none while that is being asked.
+    /// The old server's latest status, or the error from querying it. `None` while the query is running.
     pub said: Option<Result<OldServer, String>>,
 }
 
-/// What an old server says of itself. The position is read last, so that it is final where nobody can write.
+/// The status of a migration's old server. The position is read last, so it is final if the server is read-only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldServer {
     pub read_only: bool,
-    /// It gets transactions from a source of its own, whatever `read_only` says.
+    /// Whether the old server is itself a replica, and so receives writes despite `read_only`.
     pub replicates: bool,
     pub position: Position,
 }
 
-/// How far a schema change is, by the record that stands in the server itself beside the data.
+/// The progress of a schema change, as recorded in the server itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaChangeState {
-    /// Written before the first statement: without a later word the outcome is unknown, because DDL is not transactional.
+    /// Recorded before the first statement. Without a later record the outcome is unknown, as DDL is not transactional.
     Started,
     Done,
     Failed {
@@ -75,35 +75,35 @@ pub enum SchemaChangeState {
 /// The schemas of a primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schemas {
-    /// Those that exist of the ones that should.
+    /// The desired schemas that exist.
     pub present: BTreeSet<String>,
-    /// By the change's id and the schema it applies to.
+    /// The state of each schema change, by its id and the schema that it applies to.
     pub changes: BTreeMap<(u64, String), SchemaChangeState>,
 }
 
 /// The accounts that this server has for the routers' users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Users {
-    /// They are not as the coordinators keep them.
+    /// Whether the accounts differ from the coordinators' records, and need an update.
     pub due: bool,
 }
 
-/// Tables of other engines than InnoDB, as they are there from before these were refused.
+/// Tables of engines other than InnoDB, whose rows CLONE does not copy. They date from before such tables were refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotCopied {
-    /// As `schema.table (ENGINE)`; the first few.
+    /// The first few such tables, as `schema.table (ENGINE)`.
     pub tables: Vec<String>,
-    /// One of them was there when these data were copied, and lost its rows by that.
+    /// Whether such a table existed when this server was cloned, and so lost its rows.
     pub lacks_rows: bool,
 }
 
-/// What mysqld answers on the administrative connection.
+/// mysqld's state, as read on the administrative connection.
 ///
-/// The read-only flags and the thread states are read before the GTID sets: what is claimed of a closed server is final.
+/// The read-only flags and thread states are read before the GTID sets, so the sets of a read-only server are final.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     pub server_uuid: String,
-    /// As MySQL counts it: 8.4.3 is 80403.
+    /// MySQL's numeric version: 8.4.3 is 80403.
     pub version: Option<u32>,
     /// Transactions whose commits have begun and not returned.
     pub committing: Option<GtidSet>,
@@ -118,27 +118,27 @@ pub struct Server {
     pub wait_sessions: u32,
     /// Replicas that are connected and acknowledge.
     pub ackers: u32,
-    /// The number of the newest connection over which a replica acknowledges now; only asked for while commits wait for long.
+    /// The id of the newest acker connection. Queried only while commits have been waiting for a long time.
     pub newest_acker: Option<u64>,
     /// Replica-side semi-sync is enabled; it takes effect when the IO thread starts.
     pub replica_semi_sync: bool,
-    /// The running IO thread acknowledges.
+    /// Whether the running IO thread sends semi-sync acknowledgements.
     pub replica_acknowledges: bool,
     pub channel: Option<Channel>,
     pub executed: GtidSet,
-    /// Retrieved and executed together.
+    /// The union of the retrieved and the executed GTID sets.
     pub received: GtidSet,
     /// Open transactions of the application's account.
     pub app_transactions: u32,
     pub holders: Holders,
-    /// None where the observation is of a time when nobody asked for them.
+    /// `None` if the schemas were not queried for this observation.
     pub schemas: Option<Schemas>,
 }
 
-/// What clients are in the middle of, besides transactions.
+/// The user locks and running DDL of clients, which a switchover may wait for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holders {
-    /// Locks of `GET_LOCK` whose holders are at work.
+    /// The number of `GET_LOCK` locks held by active sessions.
     pub user_locks: u64,
     /// For how long the oldest ALTER TABLE, or other DDL, has been running.
     pub ddl_age_s: Option<u64>,
@@ -150,28 +150,28 @@ pub struct Observed {
     /// The kernel's boot id.
     pub boot_id: String,
     pub process: Process,
-    /// The life of mysqld that runs, or that ended last.
+    /// Identifies the current run of mysqld, or the last one if it is down.
     pub incarnation: Incarnation,
-    /// The epoch of the fence marker in front of the guard.
+    /// The epoch in the fence marker, the file that keeps the guard from starting mysqld.
     pub fence_marker: Option<Epoch>,
-    /// The marker that makes the guard turn a stop into a kill.
+    /// Whether the role marker exists, which makes the guard kill mysqld instead of shutting it down.
     pub role_marker: bool,
     /// None while the administrative connection does not answer.
     pub server: Option<Server>,
-    /// mysqld has answered before in this life and is silent since that long.
+    /// How long mysqld has been unresponsive, if it responded earlier in this run.
     pub unresponsive_ms: Option<u64>,
     pub disk_free_bytes: Option<u64>,
-    /// What the agent's own writes to mysqld found; none while it is not an open primary.
+    /// The result of the agent's heartbeat writes to mysqld. `None` unless it is an open primary.
     pub write_probe: Option<WriteProbe>,
-    /// What the agent's own writes to mysqld's disk found; none before the first.
+    /// The result of the agent's test writes to mysqld's disk. `None` before the first.
     pub disk_probe: Option<DiskProbe>,
-    /// What was cut off the binary log and is kept.
+    /// The lost transactions that were cut from the binary log and saved.
     pub lost: Lost,
-    /// The guard was told to end and waits for this primary to hand over.
+    /// The guard was told to stop, and is waiting for this primary to switch over.
     pub stop_asked: bool,
     pub users: Users,
     pub not_copied: NotCopied,
-    /// The processors are busy with others: whoever is late here may be well.
+    /// The host's CPUs are overloaded, so a slow mysqld may still be healthy.
     pub starved: bool,
 }
 
@@ -181,14 +181,14 @@ impl Observed {
         !matches!(self.process, Process::Up)
     }
 
-    /// The last write to mysqld's disk did not arrive there.
+    /// Whether the last test write to mysqld's disk failed or stalled.
     pub fn has_bad_disk(&self) -> bool {
         self.disk_probe
             .as_ref()
             .is_some_and(|probe| probe.state != DiskState::Good)
     }
 
-    /// A commit hangs, whatever it waits for.
+    /// Whether the agent's heartbeat write is hanging, for whatever reason.
     pub fn has_hanging_write(&self) -> bool {
         let failure = self
             .write_probe

@@ -6,19 +6,19 @@ use vt_proto::{
     gtid::GtidSet,
 };
 
-/// That this tablet is, or was, the primary of an epoch.
+/// The record that this tablet is, or was, the primary of an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Primaryship {
     pub epoch: Epoch,
-    /// Under which uuid it wrote: what it wrote beyond the epoch's end is known by it.
+    /// The uuid that it wrote under as primary. It identifies the transactions that a failover did not keep.
     pub server_uuid: String,
-    /// The life of mysqld in which it is open: its first row of the epoch was acknowledged in that life.
+    /// The mysqld run in which the primary is open, that is, in which its first row of the epoch was acknowledged.
     pub opened: Option<Incarnation>,
-    /// What it wrote beyond the end of its epoch has been cut from the binary log.
+    /// Whether its transactions that the failover did not keep have been cut from the binary log.
     pub tail_cut: bool,
 }
 
-/// Where it acknowledged: tells whether it can have forgotten what it acknowledged.
+/// The boot and the server in which the tablet acknowledged writes. If either changes, it may have lost some.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acking {
     pub boot_id: String,
@@ -28,23 +28,23 @@ pub struct Acking {
 /// The agent's memory across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Persisted {
-    /// The cluster it belongs to, set at the first contact, and which of its groups it follows: never an older one.
+    /// The tablet's cluster, set at first contact, and its coordinator group. It never returns to an older group.
     pub cluster_id: Option<String>,
-    /// The highest epoch it has promised: it takes no part in an older one.
+    /// The highest epoch that the tablet has promised. It takes no part in older epochs.
     pub promised: Epoch,
-    /// The highest generation of desired state it has acted on, as far as that must be remembered: before the end of a
-    /// primaryship is claimed, and otherwise once there is time.
+    /// The highest generation of desired state that the agent has acted on. It is persisted before the agent claims to
+    /// have stopped being primary, and otherwise when the agent is idle.
     pub generation: Generation,
     pub primaryship: Option<Primaryship>,
     pub acking: Option<Acking>,
-    /// It may lack what it acknowledged: since it last caught up with a primary its data were replaced, or began to be, or its relay log
-    /// was at risk; or nobody remembers what it was.
+    /// The tablet may lack writes that it acknowledged: since it last caught up with a primary, its data were fully or
+    /// partly replaced or its relay log was at risk, or the agent has no saved state.
     pub replaced: bool,
-    /// Only a copy of another tablet can make it a replica again, and why.
+    /// If set, the reason why only a clone can make this tablet a replica again.
     pub clone_reason: Option<String>,
 }
 
-/// One change of what is persisted.
+/// One change to the agent's persisted state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
     Joined {
@@ -54,41 +54,41 @@ pub enum Record {
         epoch: Epoch,
         generation: Generation,
     },
-    /// The promise and the beginning of the primaryship at once: a planned switchover waits for each write to disk.
+    /// `Promise` and `PrimaryshipBegins` in one record, because a switchover waits for each write to disk.
     PromiseAsPrimary {
         epoch: Epoch,
         generation: Generation,
         server_uuid: String,
     },
-    /// Before the first own transaction of the epoch is possible.
+    /// Written before the primary can make its first write of the epoch.
     PrimaryshipBegins {
         epoch: Epoch,
         server_uuid: String,
     },
-    /// After the first own row was acknowledged: an agent that starts anew need not prove it again.
+    /// Written after the epoch's first row was acknowledged, so that a restarted agent need not write another.
     Opened {
         incarnation: Incarnation,
     },
     TailCut,
-    /// Nothing of it stands beyond what was kept.
+    /// The former primary has no transactions left beyond those that were kept.
     PrimaryshipOver,
-    /// Nobody has been primary of its replica set yet: whatever it was before, it has acknowledged nothing that counts.
+    /// The replica set has never had a primary, so this tablet cannot have lost acknowledged writes.
     NothingAcknowledged,
-    /// It has caught up with a primary, so that it lacks nothing that it acknowledged.
+    /// The tablet has caught up with a primary, so it has every write that it acknowledged.
     Acks {
         boot_id: String,
         server_uuid: String,
     },
-    /// Before a change of the source, which throws the relay log away where the applier happens to stop on an error.
+    /// Written before a change of source, which discards the relay log if the applier has just stopped with an error.
     RelayLogAtRisk {
         received: GtidSet,
     },
-    /// Its disk refuses what is written, and may be mounted again without what was not synced; or its data are gone.
+    /// Acknowledged writes may be lost: the data are gone, or the disk rejects writes and may lose unsynced data.
     InDoubt,
     CloneNeeded {
         reason: String,
     },
-    /// Before anything is replaced: a copy that breaks off leaves neither the old data nor what told that they had to go.
+    /// Written before a clone starts: an interrupted one destroys both the old data and the sign that it was needed.
     CloneBegins {
         reason: String,
     },
@@ -96,8 +96,8 @@ pub enum Record {
 }
 
 impl Persisted {
-    /// Of a tablet that has no memory. It may be new, or its host was installed anew under an alias that had acknowledged: it answers for
-    /// nothing until it has caught up, or until it is known that there was nothing to acknowledge.
+    /// The state for a tablet without a state file. It may be new, or a reinstalled host that once acknowledged writes.
+    /// Failovers ignore it until it has caught up, or until it is known that there was nothing to acknowledge.
     pub fn unknown() -> Self {
         Self {
             replaced: true,
@@ -105,7 +105,7 @@ impl Persisted {
         }
     }
 
-    /// Carries out one change. Numbers only grow.
+    /// Applies one record. The epoch and the generation never decrease.
     pub fn apply(&mut self, record: &Record) {
         match record {
             Record::Joined { cluster_id } => {
@@ -128,7 +128,7 @@ impl Persisted {
                 self.begin(*epoch, server_uuid);
             }
             Record::PrimaryshipBegins { epoch, server_uuid } => self.begin(*epoch, server_uuid),
-            // Whoever opens has applied all that it ever acknowledged.
+            // A primary that opens has applied every write that it ever acknowledged.
             Record::Opened { incarnation } => {
                 self.replaced = false;
                 self.acking = None;
@@ -187,7 +187,7 @@ impl Persisted {
         });
     }
 
-    /// Whether it may have forgotten what it acknowledged: rebooted, or on other data, since it last caught up.
+    /// Whether the tablet may have lost acknowledged writes by a reboot or data replacement since it last caught up.
     pub fn is_amnesiac(&self, boot_id: &str, server_uuid: Option<&str>) -> bool {
         let elsewhere = |acking: &Acking| {
             acking.boot_id != boot_id || server_uuid.is_some_and(|uuid| uuid != acking.server_uuid)

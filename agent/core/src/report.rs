@@ -20,7 +20,7 @@ use crate::{
     persisted::Persisted,
 };
 
-/// The report of this moment. `step` is what [`crate::converge()`] answered for the same arguments.
+/// Builds the current report. `step` is the result of [`crate::converge()`] for the same arguments.
 pub fn report(
     tablet: &Tablet,
     observed: &Observed,
@@ -71,12 +71,13 @@ pub fn report(
         stop_asked: observed.stop_asked,
         mysql_version: server.and_then(|server| server.version),
         committing: server.and_then(|server| server.committing.clone()),
-        // Also while accounts cannot be made: routers would else run everybody's statements with their own account, which may everything.
+        // True even if accounts cannot be created. Otherwise routers would run all statements with their own, fully
+        // privileged account.
         knows_users: true,
         has_keyspace_accounts: true,
         atomic_commits: match server.and_then(|server| server.version) {
             Some(version) if version < MYSQL_VERSION_MIN => AtomicCommits::Unsupported,
-            // The task that checks the tables makes it `Ready`.
+            // The task that checks the tables changes this to `Ready`.
             _ => AtomicCommits::Unknown,
         },
         not_copied: observed.not_copied.tables.clone(),
@@ -118,7 +119,7 @@ fn mysqld_state(
     }
 }
 
-/// Whoever is made primary has run, and has data. One that is about to begin will never be that primary, and no start makes it so.
+/// Detects a primary that has lost its data. A real primary has run before, so starting on blank data cannot revive it.
 fn lost_primary(
     observed: &Observed,
     persisted: &Persisted,
@@ -140,7 +141,7 @@ fn replication(channel: &Channel, memory: &Memory) -> Replication {
     Replication {
         source: channel.source.clone(),
         io: match channel.io {
-            // The source refuses it: each start lets the thread run for a moment, and nothing is received.
+            // The source refuses this replica. After each restart the IO thread runs briefly, but receives nothing.
             ThreadState::On if memory.io_fatal_since_ms.is_some() => ThreadState::Connecting,
             io => io,
         },
@@ -158,7 +159,7 @@ fn replication(channel: &Channel, memory: &Memory) -> Replication {
     }
 }
 
-/// The outcome of each schema change that is asked for and has ended in all its schemas here.
+/// The outcome of each requested schema change that has finished in all its schemas on this server.
 fn schema_results(
     server: Option<&Server>,
     memory: &Memory,
@@ -187,7 +188,7 @@ fn schema_results(
     results.into_values().flatten().collect()
 }
 
-/// How one task ended: nothing yet, well, or with an error.
+/// A task's outcome: `None` if unfinished, `Some(None)` on success, or `Some(Some(error))`.
 fn outcome(server: &Server, memory: &Memory, task: &SchemaTask) -> Option<Option<String>> {
     let key = (task.id, task.schema.clone());
     let running = memory.work == Some(Work::SchemaChange(task.clone()));

@@ -10,29 +10,29 @@ use vt_proto::{
     topology::TabletKind,
 };
 
-/// Bytes per second that a copy reads from a tablet that serves.
+/// The bytes per second that a backup may read from a serving tablet.
 const PACE: u64 = 200_000_000;
-/// With more lag a copy slows down to a tenth.
+/// With more replication lag than this, a backup slows to a tenth of its rate.
 const LAG_MS_MAX: u64 = 10_000;
 /// A disk with more free space is never short of it, however large it is.
 const PLENTY_BYTES: u64 = 8 << 30;
-/// Replicas and the archive may still need a younger file, so it stays even on a full disk.
+/// A binary log younger than this is not purged even on a full disk, because replicas and the archive may need it.
 const YOUNG_S: u64 = 600;
 
-/// Whether an order may take the place of the one that is followed. A deposed leader may still send older ones.
+/// Whether desired state `new` may replace `old`. A deposed leader may still send older ones.
 pub fn is_newer(new: &Desired, old: &Desired) -> bool {
     let revisions = new.tasks.as_ref().zip(old.tasks.as_ref());
     new.generation >= old.generation
         && revisions.is_none_or(|(new, old)| new.revision >= old.revision)
 }
 
-/// An order may be older than the loss of this host's data: an empty server must not be stored as a backup.
+/// Whether a job may start. Its order may predate this host's loss of data, and an empty server must not be backed up.
 pub fn may_start(kind: JobKind, report: &Report) -> bool {
     let is_whole = report.mysqld == MysqldState::Running && !report.amnesiac;
     is_whole || !matches!(kind, JobKind::Copy | JobKind::Verify)
 }
 
-/// Bytes per second for a copy; 0 is no limit.
+/// A backup's rate limit in bytes per second. 0 means no limit.
 pub fn pace(report: &Report) -> u64 {
     let lag_ms = report.replication.as_ref().and_then(|it| it.lag_ms);
     match report.tablet.kind {
@@ -42,7 +42,7 @@ pub fn pace(report: &Report) -> u64 {
     }
 }
 
-/// Whether restored data may take the place of the tablet's. A later epoch may count on what the tablet has now.
+/// Whether restored data may replace the tablet's data. Not in a later epoch, which may rely on the current data.
 pub fn may_install(goal: &Goal, epoch: Epoch, ordered_in: Epoch) -> bool {
     let is_spare = match goal {
         Goal::Replica { candidacy, .. } => *candidacy == Default::default(),
@@ -58,9 +58,9 @@ pub fn is_short_of_space(free_bytes: u64, total_bytes: u64) -> bool {
 /// The oldest file of a binary log.
 #[derive(Clone, Debug)]
 pub struct OldestLog {
-    /// Since its last write.
+    /// Seconds since the file was last written.
     pub age_s: u64,
-    /// Every transaction up to its end.
+    /// The GTIDs of all transactions up to the end of this file.
     pub through: GtidSet,
 }
 
@@ -68,9 +68,9 @@ pub struct OldestLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purge {
     Expired,
-    /// For space. A tablet that was away may need a copy.
+    /// Purged early to free disk space. A tablet that was offline may then need a clone.
     Early,
-    /// For space. The archive may get a gap.
+    /// Purged before it was archived, to free disk space. The archive may get a gap.
     Unarchived,
 }
 
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_full_disk_wins_over_the_archive() {
+    fn an_unarchived_binary_log_is_purged_only_when_the_disk_is_full() {
         let until = |last: u32| {
             format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")
                 .parse()
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn data_stay_once_a_failover_has_begun() {
+    fn restored_data_are_not_installed_once_a_failover_has_begun() {
         assert!(may_install(&Goal::Standby, Epoch(4), Epoch(4)));
         assert!(!may_install(&Goal::Standby, Epoch(5), Epoch(4)));
         assert!(!may_install(&Goal::Revoke, Epoch(4), Epoch(4)));

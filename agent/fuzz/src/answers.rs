@@ -17,7 +17,7 @@ pub(crate) const ANSWERS: [Answer; 5] = [
     Answer::Text,
 ];
 
-/// What a scanner said of some bytes.
+/// The scanner's results for one input.
 #[derive(Debug, PartialEq)]
 struct ScanResult<'a> {
     /// Events, and where their packets end.
@@ -34,7 +34,7 @@ struct End {
     next_sequence: u8,
 }
 
-/// Any bytes as an answer, at once and in pieces.
+/// Scans arbitrary bytes as a server response, both whole and in pieces.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let answer = choices.of(&ANSWERS);
@@ -47,7 +47,7 @@ pub fn check(input: &[u8]) {
     pieces_do_not_matter(answer, capabilities, behind_file, wire, ends);
 }
 
-/// Follows an answer at once, and in pieces that end at `ends`.
+/// Checks that scanning a response whole, and in pieces that end at `ends`, gives the same result.
 pub(crate) fn pieces_do_not_matter(
     answer: Answer,
     capabilities: Capabilities,
@@ -160,7 +160,7 @@ fn says_what_its_packet_says(event: &Event<'_>, packet: &[u8], capabilities: Cap
     }
 }
 
-/// Compares where the scanner stands with a walk over the headers alone.
+/// Checks the scanner's position against a simple walk over the packet headers.
 fn ends_like_packets(wire: &[u8], end: End, told: &ScanResult<'_>) {
     let (mut at, mut next_sequence, mut is_continued) = (0, 1, false);
     while at < end.consumed {

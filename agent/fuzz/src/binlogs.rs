@@ -11,10 +11,10 @@ use crate::choices::Choices;
 
 const VERSION: [u8; 2] = [4, 0];
 const SERVER_VERSION_LENGTH: usize = 50;
-/// No more events are built than this.
+/// The most events in a generated file.
 const EVENTS_MAX: usize = 40;
 
-/// Any bytes as a file, as what follows a format description, and as a recipe for a file of transactions.
+/// Uses arbitrary bytes as a file, as events after a format description, and as choices for generating a valid file.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let has_checksums = choices.flag();
@@ -29,7 +29,7 @@ pub fn check(input: &[u8]) {
     file.is_found_in_whole_and_cut(start + cut % (file.bytes.len() - start + 1));
 }
 
-/// Walks to the end, or to what is wrong; returns what was found, and the end.
+/// Walks the file to its end or first error. Returns the transactions found, and the end offset.
 fn walk(file: &[u8], length: usize) -> (Vec<TransactionStart>, Option<u64>) {
     let mut walker = BinlogWalker::new(length as u64);
     let mut walk = walker.start();
@@ -79,7 +79,7 @@ fn is_transaction(file: &[u8], transaction: &TransactionStart) {
     assert!(offset + header.length as usize <= file.len());
 }
 
-/// Is it the end of the last whole event?
+/// Whether `offset` is the end of the file's last complete event.
 fn is_end(file: &[u8], offset: usize) -> bool {
     let mut at = MAGIC.len();
     while let Ok(header) = header_at(file, at) {
@@ -91,7 +91,7 @@ fn is_end(file: &[u8], offset: usize) -> bool {
     at == offset
 }
 
-/// A file that is being built, with what must be found in it.
+/// A generated binary log, with the transactions that the walker must find in it.
 struct File {
     bytes: Vec<u8>,
     has_checksums: bool,
@@ -108,9 +108,9 @@ impl File {
         let mut body = VERSION.to_vec();
         body.resize(VERSION.len() + SERVER_VERSION_LENGTH + 4, b'x');
         body.push(EVENT_HEADER_LENGTH as u8);
-        // The lengths of a few kinds of events, then the algorithm.
+        // The header lengths of a few event types, then the checksum algorithm.
         body.extend_from_slice(&[0, 13, 0, 8, u8::from(has_checksums)]);
-        // This event has room for a sum in any case.
+        // A format description event has a checksum field even if checksums are off.
         if !has_checksums {
             body.extend_from_slice(&[0; 4]);
         }
@@ -144,7 +144,7 @@ impl File {
         self.transactions.push(TransactionStart { offset, id });
     }
 
-    /// Puts events as the choices say.
+    /// Appends events, chosen by the fuzz input.
     fn fill(&mut self, choices: &mut Choices<'_>) {
         for _ in 0..EVENTS_MAX {
             if choices.is_empty() {
@@ -192,10 +192,10 @@ impl File {
     }
 }
 
-/// The body of a GTID event with a tag: numbered fields in integers of variable length.
+/// The body of a tagged GTID event: numbered fields, encoded as variable-length integers.
 fn tagged(id: &TransactionId) -> Vec<u8> {
     let mut body = Vec::new();
-    // Version, length of the whole, last field that must be known; field 0 are the flags, field 1 the UUID.
+    // The version, the total length and the last mandatory field; then field 0 (the flags) and field 1 (the UUID).
     for value in [1, 100, 5, 0, 1, 1] {
         put_variable(&mut body, value);
     }
@@ -210,7 +210,7 @@ fn tagged(id: &TransactionId) -> Vec<u8> {
     body
 }
 
-/// As many bytes follow the first as it has trailing ones; the value is what stands above them.
+/// Writes a variable-length integer. The first byte's trailing ones count the extra bytes; higher bits hold the value.
 fn put_variable(out: &mut Vec<u8>, value: u64) {
     let more = (0..8)
         .find(|more| value >> (7 * (more + 1)) == 0)

@@ -3,10 +3,10 @@
 use vt_sql::{ClientCharset, LexOptions};
 use vt_wire::Capabilities;
 
-/// How many lengths of pieces an input gives; they are repeated up to its end.
+/// How many piece lengths are read from a fuzz input. They repeat until the data ends.
 const CUTS: usize = 3;
 
-/// What is left of an input.
+/// The unread rest of a fuzz input.
 pub(crate) struct Choices<'a> {
     bytes: &'a [u8],
 }
@@ -42,7 +42,7 @@ impl<'a> Choices<'a> {
         list[usize::from(self.byte()) % list.len()]
     }
 
-    /// Any flags, also those that nobody knows.
+    /// Arbitrary capability flags, including undefined ones.
     pub fn capabilities(&mut self) -> Capabilities {
         Capabilities(self.u32())
     }
@@ -71,7 +71,7 @@ impl<'a> Choices<'a> {
         Cuts(std::array::from_fn(|_| 1 + usize::from(self.byte())))
     }
 
-    /// A few bytes behind their length.
+    /// Reads a byte string with a one-byte length prefix.
     pub fn text(&mut self) -> &'a [u8] {
         let length = usize::from(self.byte()).min(self.bytes.len());
         let (text, rest) = self.bytes.split_at(length);
@@ -88,17 +88,17 @@ impl<'a> Choices<'a> {
     }
 }
 
-/// Lengths of the pieces in which something comes.
+/// The lengths of the pieces into which data is split, to simulate partial reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cuts([usize; CUTS]);
 
 impl Cuts {
-    /// The same for so many times as many bytes.
+    /// Multiplies each piece length by `factor`.
     pub fn times(self, factor: usize) -> Self {
         Self(self.0.map(|length| length * factor))
     }
 
-    /// Where the pieces of so many bytes end; the last ends with them.
+    /// The end offsets of the pieces of `length` bytes. The last one is `length`.
     pub fn ends(self, length: usize) -> impl Iterator<Item = usize> {
         let mut lengths = self.0.into_iter().cycle();
         let mut end = 0;

@@ -10,7 +10,7 @@ use vt_wire::{Capabilities, attributes};
 
 use crate::choices::Choices;
 
-/// Any bytes as a client's packets, with a command in them.
+/// Parses arbitrary bytes as a client's packets and as a command.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let capabilities = choices.capabilities();
@@ -132,7 +132,7 @@ fn encoded(command: &Command<'_>, capabilities: Capabilities) -> Vec<u8> {
     }
 }
 
-/// The same command for another statement, where it names one.
+/// The same command with another prepared statement id, or `None` if the command has no such id.
 fn with_statement_id(mut command: Command<'_>, id: u32) -> Option<Command<'_>> {
     match &mut command {
         Command::StmtExecute { statement_id, .. }

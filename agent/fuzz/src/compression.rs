@@ -9,7 +9,7 @@ use crate::choices::{Choices, Cuts};
 /// Inputs are repeated up to this length, so that some of them take several frames.
 const PLAIN_LENGTH_MAX: usize = 150_000;
 
-/// Any bytes as frames, and as packets that are packed into frames, some of which are then damaged.
+/// Decodes arbitrary bytes as frames. Also compresses them as packets, and then damages some of the frames.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let capabilities = choices.of(&[Capabilities::COMPRESS, Capabilities::ZSTD_COMPRESSION]);
@@ -37,7 +37,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// Whatever the frames hold, no more comes out than they announce.
+/// Checks that arbitrary frames never decompress to more than their declared length.
 fn unpack_anything(algorithm: Algorithm, mut wire: &[u8]) {
     let mut reader = Compression::new(algorithm);
     let mut out = Vec::new();
@@ -64,7 +64,7 @@ fn unpack_anything(algorithm: Algorithm, mut wire: &[u8]) {
     }
 }
 
-/// So much comes out of the frame at the front.
+/// The declared uncompressed length of the first frame.
 fn announced(wire: &[u8]) -> Option<usize> {
     let [a, b, c, _, d, e, f] = *wire.first_chunk::<FRAME_HEADER_LENGTH>()?;
     let packed = u32::from_le_bytes([a, b, c, 0]) as usize;
@@ -74,7 +74,7 @@ fn announced(wire: &[u8]) -> Option<usize> {
     }
 }
 
-/// Packs in pieces, unpacks as the frames come in pieces, and returns the frames.
+/// Compresses in pieces, checks that decompressing in pieces restores the input, and returns the frames.
 fn round_trip(algorithm: Algorithm, plain: &[u8], cuts: Cuts) -> Vec<u8> {
     let mut writer = Compression::new(algorithm);
     let mut wire = Vec::new();
@@ -100,7 +100,7 @@ fn decode(reader: &mut Compression, wire: &[u8], out: &mut Vec<u8>) -> Option<us
     }
 }
 
-/// Packets count on from the frames that were read, in whatever pieces they come, and change in nothing else.
+/// Checks that, however the input is split, only packet sequence numbers change, continuing from the last frame read.
 fn numbers(algorithm: Algorithm, plain: &[u8], cuts: Cuts, read_sequence: u8) {
     let mut writer = Compression::new(algorithm);
     let question = [0, 0, 0, read_sequence, 0, 0, 0];
@@ -129,7 +129,7 @@ fn numbers(algorithm: Algorithm, plain: &[u8], cuts: Cuts, read_sequence: u8) {
     assert!(out == expected, "packets have the wrong sequence ids");
 }
 
-/// The packets numbered one after another, and whether the last of them is whole.
+/// Renumbers the packets consecutively. Also returns whether the last packet is complete.
 fn numbered(plain: &[u8], mut sequence: u8) -> (Vec<u8>, bool) {
     let mut out = plain.to_vec();
     let mut at = 0;
@@ -141,7 +141,7 @@ fn numbered(plain: &[u8], mut sequence: u8) -> (Vec<u8>, bool) {
     (out, at == plain.len())
 }
 
-/// Counts the frames, whose ids count on from `sequence`.
+/// Counts the frames, and checks that their sequence ids are consecutive from `sequence`.
 fn frames(wire: &[u8], mut sequence: u8) -> u8 {
     let (mut at, mut count) = (0, 0u8);
     while let Some([a, b, c, id]) = wire.get(at..).and_then(|rest| rest.first_chunk()) {

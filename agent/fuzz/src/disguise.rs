@@ -2,14 +2,14 @@
 
 use vt_sql::{LexOptions, Lexer, Token, TokenKind};
 
-/// What becomes of names in quotes.
+/// Whether quoted identifiers are kept or changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Names {
     Same,
     Other,
 }
 
-/// Writes `sql` anew. The bytes that decide where a token ends stay: quotes, dots, signs, the length of a number.
+/// Rewrites `sql`, keeping everything that decides where a token ends: quotes, dots, signs and the length of numbers.
 pub(crate) fn disguised(sql: &[u8], options: &LexOptions, seed: u8, names: Names) -> Vec<u8> {
     let mut out = Vec::with_capacity(sql.len());
     for token in Lexer::new(sql, options) {
@@ -17,7 +17,7 @@ pub(crate) fn disguised(sql: &[u8], options: &LexOptions, seed: u8, names: Names
         match token.kind {
             TokenKind::QuotedName if names == Names::Same => out.extend_from_slice(text),
             TokenKind::Whitespace => out.extend_from_slice(blanks(seed)),
-            // Only this kind of comment stands behind `-`, `*` and `/` as well.
+            // Use a `#` comment: it is the only kind that is also safe directly after `-`, `*` and `/`.
             TokenKind::Comment => out.extend_from_slice(b"#'\n"),
             TokenKind::Number => out.extend(text.iter().map(|byte| other_digit(*byte, seed))),
             TokenKind::Hex | TokenKind::Bit if text.starts_with(b"0") => {
@@ -25,7 +25,7 @@ pub(crate) fn disguised(sql: &[u8], options: &LexOptions, seed: u8, names: Names
                 out.extend(std::iter::repeat_n(b'1', 1 + usize::from(seed % 5)));
             }
             TokenKind::Text | TokenKind::QuotedName | TokenKind::Hex | TokenKind::Bit => {
-                // At the end of the text one that is open means the same.
+                // At the end of the text, an unterminated quote is equivalent to a closed one.
                 let is_open = token.span.end == sql.len() && seed % 2 == 1;
                 put_quoted(&mut out, text, seed, is_open);
             }
@@ -50,7 +50,7 @@ fn blanks(seed: u8) -> &'static [u8] {
     BLANKS[usize::from(seed) % BLANKS.len()]
 }
 
-/// Never a zero: `0x` and `0b` begin other constants.
+/// Replaces a digit, but never by zero, because `0x` and `0b` begin other kinds of literal.
 fn other_digit(byte: u8, seed: u8) -> u8 {
     match byte {
         b'0'..=b'9' => b'1' + (byte - b'0').wrapping_add(seed % 100) % 9,
@@ -58,7 +58,7 @@ fn other_digit(byte: u8, seed: u8) -> u8 {
     }
 }
 
-/// Something else between the same quotes.
+/// Writes different content between the same quote characters.
 fn put_quoted(out: &mut Vec<u8>, text: &[u8], seed: u8, is_open: bool) {
     let quote = text
         .iter()

@@ -8,7 +8,7 @@ use vt_sql::{LexOptions, Lexer, TokenKind, append_key};
 use crate::choices::Choices;
 use crate::disguise::{Names, disguised};
 
-/// Any bytes as a text, and two texts made of it.
+/// Computes the key of arbitrary bytes, and compares it with the keys of two variants of them.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let options = choices.lex_options();
@@ -34,14 +34,14 @@ fn key_of(sql: &[u8], options: &LexOptions) -> Vec<u8> {
     key
 }
 
-/// What the buffer holds before stays, and changes nothing.
+/// Checks that appending a key keeps the buffer's earlier content, and does not depend on it.
 fn is_appended(sql: &[u8], options: &LexOptions, before: &[u8], key: &[u8]) {
     let mut both = before.to_vec();
     append_key(sql, options, &mut both);
     assert_eq!(both, [before, key].concat());
 }
 
-/// Puts one more number in front of each list of two constants and more.
+/// Inserts a number at the start of each list of two or more constants.
 fn with_longer_lists(sql: &[u8], options: &LexOptions) -> Vec<u8> {
     let tokens: Vec<_> = Lexer::new(sql, options)
         .filter(|token| !token.kind.is_trivia())
@@ -62,7 +62,7 @@ fn with_longer_lists(sql: &[u8], options: &LexOptions) -> Vec<u8> {
     out
 }
 
-/// Changes the last letter of one of the words. Never to one that opens a constant.
+/// Changes the last letter of one word, but never to a letter that is the prefix of a literal.
 fn with_another_word(sql: &[u8], options: &LexOptions, seed: u8) -> Option<Vec<u8>> {
     let words: Vec<_> = Lexer::new(sql, options)
         .filter(|token| token.kind == TokenKind::Word)

@@ -7,10 +7,10 @@ use vt_wire::upload::UploadScanner;
 use crate::answers::{ANSWERS, pieces_do_not_matter};
 use crate::choices::Choices;
 
-/// No more packets than this.
+/// The most packets in a generated input.
 const PACKETS_MAX: usize = 6;
 
-/// A recipe for packets: as an answer, as one payload, and as a file of a client.
+/// Generates packets from the input, and checks them as a response, as one payload, and as a client's file upload.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let answer = choices.of(&ANSWERS);
@@ -25,7 +25,7 @@ pub fn check(input: &[u8]) {
     packets.file_is_followed(wire, sequence.wrapping_add(100), &ends);
 }
 
-/// Where packets begin, how long they are, and what their first byte is.
+/// Generated packets, each as its offset, its length and its first byte.
 struct Packets {
     list: Vec<(usize, usize, u8)>,
     length: usize,
@@ -68,7 +68,7 @@ impl Packets {
         wire
     }
 
-    /// Pieces that end near where packets do, and in the middle of them.
+    /// Offsets at which to split the input: near the end and near the middle of each packet.
     fn ends_near(&self, shift: isize) -> Vec<usize> {
         let mut ends: Vec<_> = self
             .list

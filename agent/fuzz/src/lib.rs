@@ -22,14 +22,14 @@ pub mod syntax;
 pub mod texts;
 pub mod uploads;
 
-/// A check with a name.
+/// A fuzz target: a named check with its seed inputs.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
     pub name: &'static str,
     pub check: fn(&[u8]),
-    /// Inputs like those that servers and clients send.
+    /// Returns seed inputs that resemble real server and client traffic.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// What inputs may be glued together from.
+    /// Fragments from which the fuzzer may assemble inputs.
     pub pieces: &'static [&'static [u8]],
 }
 
@@ -53,7 +53,7 @@ const fn target_of_sql(
     }
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 13] = [
     target("answers", answers::check, seeds::answers),
     target("commands", commands::check, seeds::commands),

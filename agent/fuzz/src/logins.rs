@@ -10,10 +10,10 @@ use vt_wire::{Capabilities, Malformed};
 
 use crate::choices::Choices;
 
-/// Any bytes as each packet of the connection phase.
+/// Parses arbitrary bytes as each kind of packet of the connection phase.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
-    // Whoever does not offer this talks to nobody.
+    // Always offer PROTOCOL_41: no connection works without it.
     let offered = choices.capabilities() | Capabilities::PROTOCOL_41;
     let packet = choices.rest();
     greeting(packet);
@@ -49,12 +49,12 @@ fn client_first(packet: &[u8], offered: Capabilities) {
     }
 }
 
-/// Fields whose flags are off are read, but not written, and a proof must fit into what is left to write it.
+/// Drops fields whose capability is off (they are parsed, not written), and cuts `auth_response` to fit its encoding.
 fn without_what_was_not_offered(mut response: HandshakeResponse) -> HandshakeResponse {
     let has = |flag| response.capabilities.contains(flag);
     let proof = &mut response.auth_response;
     if has(Capabilities::PLUGIN_AUTH_LENENC_CLIENT_DATA) {
-        // Any length.
+        // A length-encoded `auth_response` may have any length.
     } else if has(Capabilities::SECURE_CONNECTION) {
         proof.truncate(usize::from(u8::MAX));
     } else if let Some(end) = proof.iter().position(|byte| *byte == 0) {
@@ -104,7 +104,7 @@ fn change_user(arguments: &[u8]) {
     assert_eq!(ChangeUser::parse(&again), Ok(change));
 }
 
-/// As a client writes it; the router itself never does.
+/// Encodes COM_CHANGE_USER as a client would. The router never sends one, so it has no such encoder.
 fn encode_change_user(change: &ChangeUser) -> Vec<u8> {
     let response_length = [change.auth_response.len() as u8];
     let mut out = [

@@ -42,7 +42,7 @@ fn end(message: &str) -> ! {
     std::process::exit(2)
 }
 
-/// Seeds lie in a folder of the target's name, its dictionary beside it.
+/// Writes a target's seeds into a folder with the target's name, and its dictionary next to that folder.
 fn write_seeds(target: &Target, folder: &Path) -> std::io::Result<()> {
     let own = folder.join(target.name);
     std::fs::create_dir_all(&own)?;

@@ -9,7 +9,7 @@ use vt_wire::{Capabilities, PayloadReader};
 
 use crate::choices::Choices;
 
-/// Lengths that a type's values have, where all have the same; the others come behind their length.
+/// Parameter types with their fixed value length. `None` means that the value has a length prefix.
 const FIXED: [(u8, Option<usize>); 6] = [
     (1, Some(1)),
     (2, Some(2)),
@@ -18,14 +18,14 @@ const FIXED: [(u8, Option<usize>); 6] = [
     (5, Some(8)),
     (8, Some(8)),
 ];
-/// Types of times, dates, texts and bytes.
+/// The time, date, string and blob types, whose values have a length prefix.
 const BEHIND_LENGTH: [u8; 7] = [7, 10, 11, 12, 253, 252, 0];
-/// All that may stand beside a type: it is without a sign, or not.
+/// The flag bytes that may follow a parameter type: signed and unsigned.
 const FLAGS: [u8; 2] = [0, 0x80];
-/// Longest value whose length is one byte.
+/// The longest value that has a one-byte length prefix.
 const LENGTH_MAX: usize = 250;
 
-/// Any bytes as PREPARE_OK and as parameters; then attributes made of them.
+/// Parses arbitrary bytes as PREPARE_OK and as parameters, then generates query attributes from them.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let prepared = match choices.byte() {
@@ -75,7 +75,7 @@ fn parameters(bytes: &[u8], prepared: u16, flags: u8, capabilities: Capabilities
             "the parts do not add up to the input"
         );
     }
-    // The types of another execution: its own, or made up.
+    // Substitute made-up types, as if they came from an earlier execution.
     let mut types = Vec::new();
     for _ in 0..found.count {
         types.extend_from_slice(&[8, 0]);
@@ -89,7 +89,7 @@ fn parameters(bytes: &[u8], prepared: u16, flags: u8, capabilities: Capabilities
     };
     assert_eq!((again.count, again.types), (found.count, Some(&types[..])));
     assert_eq!(again.with_types(&types), with_types);
-    // It is what stands in a COM_STMT_EXECUTE.
+    // The same bytes must also parse as part of a COM_STMT_EXECUTE.
     let arguments = [&[7, 0, 0, 0, flags, 1, 0, 0, 0], bytes].concat();
     let execute = encode(CommandByte::STMT_EXECUTE, &arguments);
     let expected = Command::StmtExecute {
@@ -104,12 +104,12 @@ fn parameters(bytes: &[u8], prepared: u16, flags: u8, capabilities: Capabilities
 struct Values {
     count: u16,
     types: Vec<u8>,
-    /// All behind the count: which are NULL, types, values. Empty where there are none.
+    /// The bytes after the count: the NULL bitmap, the types and the values. Empty if there are no values.
     bytes: Vec<u8>,
 }
 
 impl Values {
-    /// Builds some by the rules of the protocol.
+    /// Generates valid values from the fuzz input.
     fn new(choices: &mut Choices<'_>) -> Self {
         let count = u16::from(choices.byte() % 20);
         let mut nulls = vec![0; null_bitmap_length(count)];
@@ -142,7 +142,7 @@ impl Values {
         }
     }
 
-    /// In front of a text: it is found behind them, and nothing in half of them.
+    /// Checks that these attributes are skipped before a query's text, and that truncated ones are rejected.
     fn are_passed_over(&self, text: &[u8]) {
         let mut arguments = Vec::new();
         put_lenenc(&mut arguments, u64::from(self.count));
@@ -156,7 +156,7 @@ impl Values {
         assert_eq!(parsed, Ok(Command::Query(text)));
     }
 
-    /// Behind the execution of a statement that has no parameters of its own.
+    /// Checks that these attributes are parsed in the execution of a statement that has no parameters of its own.
     fn are_cut_into_parts(&self) {
         let mut bytes = Vec::new();
         put_lenenc(&mut bytes, u64::from(self.count));

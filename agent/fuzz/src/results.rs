@@ -8,11 +8,11 @@ use vt_wire::{Capabilities, ServerStatus};
 
 use crate::choices::Choices;
 
-/// Columns and rows that are built, at most.
+/// The most columns and rows in a generated result.
 const COLUMNS_MAX: u8 = 5;
 const ROWS_MAX: usize = 20;
 
-/// Any bytes as a result, and as a recipe for results that follow one another.
+/// Parses arbitrary bytes as a result set, and also generates consecutive result sets from them.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let capabilities = choices.capabilities();
@@ -52,7 +52,7 @@ fn build(choices: &mut Choices<'_>) -> TextResult {
     TextResult { columns, rows }
 }
 
-/// Writes the results one behind another, as the answer to one statement, and reads them again.
+/// Writes the result sets as one multi-result response, and parses them back.
 fn follow(results: &[TextResult], capabilities: Capabilities) {
     let (mut wire, mut sequence) = (Vec::new(), 1);
     for (index, result) in results.iter().enumerate() {

@@ -11,7 +11,7 @@ use vt_wire::response::{EOF_BYTE, EofPacket, ErrPacket, OK_BYTE, OkPacket};
 use vt_wire::result_set::{Column, TextResult};
 use vt_wire::{Capabilities, ServerStatus};
 
-/// What an old and a new client agree on with a server.
+/// The capabilities that an old and a new client negotiate with a server.
 const OLD: Capabilities = Capabilities::PROTOCOL_41.with(Capabilities::SECURE_CONNECTION);
 const NEW: Capabilities = Capabilities(u32::MAX)
     .without(Capabilities::COMPRESS)
@@ -19,7 +19,7 @@ const NEW: Capabilities = Capabilities(u32::MAX)
 
 const NONCE: Nonce = *b"0123456789abcdefghij";
 
-/// Pieces of SQL: glued together they come nearer to the interesting places than random bytes.
+/// SQL fragments. Inputs assembled from them reach interesting code more often than random bytes.
 pub const SQL: &[&[u8]] = &[
     b"SELECT ",
     b"INSERT INTO ",
@@ -109,7 +109,7 @@ pub const SQL: &[&[u8]] = &[
     b"REPEAT",
 ];
 
-/// Choices, then matter.
+/// Builds a seed: the check's choice bytes, followed by the data.
 fn behind(choices: &[&[u8]], matter: &[u8]) -> Vec<u8> {
     [&choices.concat()[..], matter].concat()
 }
@@ -140,7 +140,7 @@ fn ok(status: ServerStatus, first: u8, capabilities: Capabilities) -> Vec<u8> {
     payload(|out| ok.put(out, first, capabilities))
 }
 
-/// A variable, a schema, a change, GTIDs, characteristics and the state of a transaction, and something unknown.
+/// Session tracker items: variable, schema, state change, GTIDs, transaction characteristics and state, and unknown.
 const SESSION_STATE: &[u8] =
     b"\0\x0f\x0aautocommit\x03OFF\x01\x05\x04shop\x02\x02\x011\x03\x05\0\x03a:7\
     \x04\x01\0\x05\x09\x08T_______\x09\x02ab";
@@ -283,7 +283,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// A text, a NULL, a number of eight bytes and a date, and the text of a statement.
+/// Four query attributes (a string, a NULL, an eight-byte number and a date), followed by the statement's text.
 const ATTRIBUTES: &[u8] = b"\x04\x01\x02\x01\xfd\0\x05trace\x06\0\x01n\x08\0\0\x0c\0\x01d\x03abc\
     \x07\0\0\0\0\0\0\0\x04\xea\x07\x0b\x1bSELECT 2";
 
@@ -400,7 +400,7 @@ pub fn uploads() -> Vec<Vec<u8>> {
 
 #[must_use]
 pub fn large() -> Vec<Vec<u8>> {
-    // A column, its definition, a row of 16 MiB and its end, an empty packet, a short EOF; and the pieces of a file.
+    // First seed: a column, its definition, a 16 MiB row and its end, an empty packet, a short EOF. Second: an upload.
     let matters: [&[u8]; 2] = [
         b"\x06\x01\x1a\x03\x00\xfe\x1a\x05\x02\x00\x16\xfe",
         b"\x01\x31\x00\x32\x02\x00\x02\x00",

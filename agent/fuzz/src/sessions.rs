@@ -7,7 +7,7 @@ use vt_wire::{Capabilities, Malformed, ServerStatus};
 
 use crate::choices::Choices;
 
-/// Any bytes as OK, EOF and ERR, and as a block of session tracker items.
+/// Parses arbitrary bytes as OK, EOF and ERR packets, and as a block of session tracker items.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let capabilities = choices.capabilities();
@@ -63,7 +63,7 @@ fn number(change: &SessionChange<'_>) -> u8 {
     }
 }
 
-/// Picks the items of some kinds: they are all there, in order, and no others.
+/// Checks that filtering session tracker items by kind returns exactly the matching ones, in order.
 fn session_state(block: &[u8], kinds: u8) {
     let is_wanted = |change: &SessionChange<'_>| kinds & 1 << (number(change) % 8) != 0;
     let all: Vec<_> = SessionChanges::new(block).collect();

@@ -12,7 +12,7 @@ use vt_sql::{
 
 use crate::choices::Choices;
 
-/// Any bytes as a text, each of its statements as a query.
+/// Splits arbitrary bytes into statements, and parses each as a query.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let options = choices.lex_options();
@@ -77,7 +77,7 @@ fn check_statement(
     names_are_of_the_tree(&tree, sql);
 }
 
-/// The text of a node, put together from the texts of its children and what stands between them.
+/// Rebuilds a node's text from its children's texts and the bytes between them.
 fn text_of(tree: &Tree, sql: &[u8], id: NodeId, depth: usize) -> Vec<u8> {
     assert!(depth <= HEIGHT_MAX, "deeper than its height");
     let span = tree.span(id);
@@ -126,7 +126,7 @@ fn names_are_of_the_tree(tree: &Tree, sql: &[u8]) {
     }
 }
 
-/// Queries of many forms.
+/// Seed inputs: queries of many forms.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     const QUERIES: &[&[u8]] = &[
@@ -144,7 +144,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     QUERIES.iter().map(behind).collect()
 }
 
-/// Glued together, these are queries more often than random bytes.
+/// SQL fragments. Inputs assembled from them are valid queries more often than random bytes.
 pub const PIECES: &[&[u8]] = &[
     b"SELECT ",
     b"SELECT a FROM t ",

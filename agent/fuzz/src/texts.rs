@@ -9,7 +9,7 @@ use vt_sql::{
 use crate::choices::Choices;
 use crate::disguise::{Names, disguised};
 
-/// Any bytes as a text, in any character set and mode.
+/// Lexes and classifies arbitrary bytes, in a character set and SQL mode chosen by the input.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let options = choices.lex_options();
@@ -64,7 +64,7 @@ fn looks_like_its_kind(kind: TokenKind, text: &[u8], options: &LexOptions) -> bo
         TokenKind::VersionCommentClose => text == b"*/",
         TokenKind::OptimizerHint => begins(b"/*+"),
         TokenKind::Word => text.iter().all(|byte| {
-            // Behind a lead byte stands what would not be part of a name.
+            // After a multi-byte character's lead byte, a word may contain bytes that are otherwise no part of a name.
             byte.is_ascii_alphanumeric() || b"_$".contains(byte) || !text.is_ascii()
         }),
         TokenKind::QuotedName => begins(b"`") || options.ansi_quotes && begins(b"\""),
@@ -80,7 +80,7 @@ fn looks_like_its_kind(kind: TokenKind, text: &[u8], options: &LexOptions) -> bo
     }
 }
 
-/// Each statement begins and ends with a token, and between two of them stand trivia and one semicolon.
+/// Checks that each statement begins and ends with a token, and that only trivia and one semicolon separate two.
 fn statements_cover(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     assert!(!found.is_empty());
     let mut from = 0;
@@ -97,7 +97,7 @@ fn statements_cover(sql: &[u8], options: &LexOptions, found: &[Statement]) {
             next = tokens.next();
         }
         assert_eq!(inside == 0, statement.kind == Kind::Empty);
-        // Trivia at the end belong to it or not; then comes its semicolon.
+        // Trailing whitespace and comments may or may not be part of the statement. Its semicolon comes next.
         next = next
             .filter(|token| !token.kind.is_trivia())
             .or_else(|| next.and_then(|_| tokens.find(|token| !token.kind.is_trivia())));
@@ -116,7 +116,7 @@ fn statements_cover(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     }
 }
 
-/// What stands in front of a statement and behind it changes nothing. `sql` ends with it.
+/// Checks that a statement is classified the same without the text before and after it. `sql` ends with the statement.
 fn is_the_same_alone(sql: &[u8], from: usize, options: &LexOptions, statement: &Statement) {
     let alone = classify(&sql[from..], options);
     let moved = |span: &Span| Span::new(span.start + from, span.end + from);
@@ -134,7 +134,7 @@ fn is_the_same_alone(sql: &[u8], from: usize, options: &LexOptions, statement: &
             .map(moved)
             .eq(statement.schemas.iter().copied())
     );
-    // Behind it may stand a comment that some servers run, or what nobody knows how to read.
+    // These traits may come from the text after it: a version comment, or text that cannot be lexed reliably.
     let behind = Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR;
     assert_eq!(
         alone.traits | behind,
@@ -149,7 +149,7 @@ fn same_kind(one: &Kind, other: &Kind) -> bool {
     std::mem::discriminant(one) == std::mem::discriminant(other)
 }
 
-/// What points into the text points at whole tokens of the statement.
+/// Checks that each span in a classified statement covers whole tokens of that statement.
 fn ranges_are_of_the_statement(
     sql: &[u8],
     from: usize,
@@ -204,7 +204,7 @@ fn is_planned(statement: &Statement) {
     }
 }
 
-/// Where a router tells the server of a trace: the same statements. Where a client does, a comment stands.
+/// Checks that a leading `traceparent` comment does not change the statements, and that one is only found in a comment.
 fn traces_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     const COMMENT: &[u8] =
         b"/*traceparent='00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'*/";
@@ -222,13 +222,13 @@ fn traces_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement]) {
     assert!(summarize(sql, options).len() <= 255);
 }
 
-/// The same text with other constants, blanks, comments and quoted names: the same statements.
+/// Checks that changing constants, whitespace, comments and quoted names does not change the classification.
 fn constants_do_not_matter(sql: &[u8], options: &LexOptions, found: &[Statement], seed: u8) {
-    // What is unclear may hang on the byte behind it, and is refused.
+    // Skip `UNCLEAR` statements: their meaning may depend on the next byte, and they are refused anyway.
     if found.iter().any(|it| it.traits.contains(Traits::UNCLEAR)) {
         return;
     }
-    // Each by itself: a version comment that is open where one ends is not open in the next.
+    // Rewrite each statement separately: a version comment left open in one is not open in the next.
     let (mut other, mut from) = (Vec::new(), 0);
     for statement in found {
         let end = statement.rest.unwrap_or(sql.len());

@@ -5,7 +5,7 @@ use vt_wire::upload::UploadScanner;
 
 use crate::choices::{Choices, Cuts};
 
-/// Any bytes as a file, at once and in pieces.
+/// Scans arbitrary bytes as a file upload, both whole and in pieces.
 pub fn check(input: &[u8]) {
     let mut choices = Choices::new(input);
     let sequence = choices.byte();
@@ -39,7 +39,7 @@ fn in_pieces(sequence: u8, bytes: &[u8], cuts: Cuts) -> Told {
     (bytes, consumed, scanner.is_done(), scanner.reply_sequence())
 }
 
-/// What a walk over the headers says. No packet of an input is long enough to be continued.
+/// The expected result, from a simple walk over the packet headers. No input is long enough for a continued packet.
 fn by_headers(bytes: &[u8], mut sequence: u8) -> Told {
     let (mut out, mut at) = (bytes.to_vec(), 0);
     while let Some(header) = bytes.get(at..).and_then(Header::peek) {

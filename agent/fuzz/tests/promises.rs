@@ -14,7 +14,7 @@ fn config(cases: u32) -> ProptestConfig {
     }
 }
 
-/// What is done to an input that a server or a client could have sent.
+/// A mutation of a valid seed input.
 #[derive(Debug, Clone)]
 enum Damage {
     Set(u8),
@@ -55,7 +55,7 @@ fn near(target: Target) -> impl Strategy<Value = Vec<u8>> {
     (select(seeds), vec(any_damage(), 0..4)).prop_map(|(seed, damages)| damaged(seed, damages))
 }
 
-/// Choices, and pieces behind them.
+/// Generates inputs of random choice bytes followed by the target's fragments.
 fn glued(target: Target) -> impl Strategy<Value = Vec<u8>> {
     let text = vec(select(target.pieces), 0..24).prop_map(|pieces| pieces.concat());
     (vec(any::<u8>(), 5), text).prop_map(|(choices, text)| [choices, text].concat())
@@ -86,7 +86,7 @@ macro_rules! tests {
         })*
 
         #[test]
-        fn every_check_is_asked() {
+        fn every_fuzz_target_has_a_property_test() {
             let asked = [$(stringify!($name)),*];
             assert!(TARGETS.iter().map(|target| target.name).eq(asked));
         }
@@ -110,7 +110,7 @@ tests! {
 }
 
 #[test]
-fn seeds_keep_the_promises() {
+fn every_seed_input_passes_its_check() {
     for target in TARGETS {
         for seed in (target.seeds)() {
             (target.check)(&seed);

@@ -7,7 +7,7 @@ use crate::servers::Servers;
 /// MySQL's ER_NO_SUCH_TABLE.
 const NO_SUCH_TABLE: u16 = 1146;
 
-/// Asks only for what applies: the query of a view, the rows of a table that the vschema does not name, or the triggers of another.
+/// Reads only the relevant detail: a view's query, the stray rows of a table not in the vschema, or else its triggers.
 pub async fn read<S: Servers>(
     servers: &mut S,
     scope: &S::Scope,

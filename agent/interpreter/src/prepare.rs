@@ -16,7 +16,7 @@ pub async fn prepare<S: Servers>(
     complete(servers, scope, plan).await
 }
 
-/// The next plan for a query that has `returned` fewer rows than [`Plan::rows_expected`]. `answers` are those of that plan.
+/// Replans a query after it has `returned` fewer rows than [`Plan::rows_expected`]. `answers` come from the first plan.
 pub async fn prepare_again<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -48,7 +48,7 @@ async fn complete<S: Servers>(
     Ok(plan)
 }
 
-/// The rows of each fetch, as SQL.
+/// Runs the fetches, and returns the rows of each as SQL text.
 async fn fetch<S: Servers>(
     servers: &mut S,
     fetches: &[Fetch],

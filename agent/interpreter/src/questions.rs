@@ -9,18 +9,18 @@ use crate::details;
 use crate::servers::{ERRORS_OF_WAITING, Lookups, Row, Servers};
 use crate::steps::run_steps;
 
-/// Most questions of a statement are for the columns of its tables.
+/// The most questions that planning one statement may ask. Most of them are for the columns of its tables.
 const QUESTIONS_MAX: usize = 1_024;
 /// MySQL's ER_TOO_BIG_SELECT.
 const TOO_BIG_SELECT: u16 = 1104;
-/// Of the keys that one probe returns.
+/// The limit on the total size of the keys that one probe returns.
 const PROBE_BYTES_MAX: usize = 4 << 20;
 
-/// A missing privilege (1142, 1143), a refusal of the planner (1235), an expression that the statement itself may never evaluate or
-/// may ignore (1242, 1690), and a table in FOR UPDATE OF that the server cannot tell from another (3568, 3569).
+/// Errors that another plan may avoid: a missing privilege (1142, 1143), a planner refusal (1235), an expression that
+/// the statement itself may skip or ignore (1242, 1690), and an ambiguous table in FOR UPDATE OF (3568, 3569).
 const ERRORS_OF_ONE_PLAN: [u16; 7] = [1142, 1143, 1235, 1242, 1690, 3568, 3569];
 
-/// An attempt may take this fraction of [`Catalog::shipped_bytes_max`], since its plan holds further copies of the rows.
+/// An optional query may use [`Catalog::shipped_bytes_max`] divided by this, as its plan holds more copies of the rows.
 const ATTEMPT_DIVISOR: usize = 3;
 
 /// The answer to a query of the planner.
@@ -41,7 +41,7 @@ pub async fn plan<S: Servers>(
     plan_with(servers, scope, sql, writes, Answers::default()).await
 }
 
-/// The same with the answers that are known already.
+/// Like `plan`, but starts with the answers that are already known.
 pub(crate) async fn plan_with<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -55,7 +55,7 @@ pub(crate) async fn plan_with<S: Servers>(
     answer_all(servers, scope, writes, answers, planner).await
 }
 
-/// Plans a statement for one shard, where it is only prepared, to learn its parameters and columns. It reads no rows.
+/// Plans a statement to be prepared on one shard, only to learn its parameters and columns. It reads no rows.
 pub async fn describe<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -65,7 +65,7 @@ pub async fn describe<S: Servers>(
     let planner = |catalog: &dyn Catalog, _: &Answers| {
         let mut plan = shape(sql, &options, modes, catalog)?;
         match &mut plan.route {
-            // A table of another replica set stands there without rows.
+            // Tables of other replica sets are replaced by empty ones.
             Route::One(part) => part.text = part.sql(&[]).into(),
             Route::Ask(Question::Columns { .. } | Question::Details { .. }) => {}
             other => *other = Route::Anywhere,
@@ -79,7 +79,7 @@ pub async fn describe<S: Servers>(
     )
 }
 
-/// Plans the deletion of those lookup rows that lead to no row any more. It needs a transaction of its own, after the client's.
+/// Plans the deletion of lookup rows whose owner rows are gone. It needs its own transaction, after the client's.
 pub async fn plan_orphan_deletion<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -130,7 +130,7 @@ async fn answer_all<S: Servers>(
     Err(Refusal::Construct(what).into())
 }
 
-/// `None`: the answer is in the catalog now.
+/// Answers one question of the planner. Returns `None` if the answer was stored in the catalog instead.
 async fn answer<S: Servers>(
     servers: &mut S,
     scope: &mut S::Scope,
@@ -232,7 +232,7 @@ async fn join_keys<S: Servers>(servers: &mut S, probe: &Probe) -> Result<Answer,
     let (mut rows, mut bytes) = (Some(Vec::new()), 0);
     let take = |_, row: &Row| {
         bytes += row.iter().flatten().map(Vec::len).sum::<usize>();
-        // The rest is read and dropped, because an error would end the statement.
+        // Beyond the limit, read and discard the remaining rows, because an error would end the statement.
         match (
             &mut rows,
             probe.literals(row).filter(|_| bytes <= PROBE_BYTES_MAX),
@@ -268,7 +268,7 @@ async fn uncommitted<S: Servers>(
     })
 }
 
-/// Only errors that leave the transaction as it was, and that another plan may not meet, become answers.
+/// Runs an optional query. An error becomes an answer only if the transaction is intact and another plan may avoid it.
 async fn attempt<S: Servers>(
     servers: &mut S,
     query: &Query,
@@ -286,7 +286,7 @@ async fn attempt<S: Servers>(
     }
 }
 
-/// Fails with 1104 if the literals take more than `bytes_max`.
+/// Runs a query and returns its values as SQL literals. Fails with error 1104 if they exceed `bytes_max`.
 async fn literals<S: Servers>(
     servers: &mut S,
     query: &Query,

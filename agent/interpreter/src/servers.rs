@@ -6,7 +6,7 @@ use vt_planner::sharding::{
 };
 use vt_sql::{LexOptions, syntax::Modes};
 
-/// The connections of [`Lookups::Uncommitted`] have given up: on a metadata lock (1205), or on a full pool (9006).
+/// The errors that end a [`Lookups::Uncommitted`] connection's wait for a metadata lock (1205) or a full pool (9006).
 pub(crate) const ERRORS_OF_WAITING: [u16; 2] = [1205, 9006];
 
 /// The values of a row in the text protocol.
@@ -25,7 +25,7 @@ pub struct Rows {
 pub struct Changes {
     pub affected_rows: u64,
     pub last_insert_id: u64,
-    /// The first number of a sequence whose row was inserted.
+    /// The first id from a sequence whose row was actually inserted.
     pub first_number: Option<u64>,
     /// The rows that an UPDATE matched and changed. Drivers read them from the text of the OK packet.
     pub updated: Option<(u64, u64)>,
@@ -40,8 +40,8 @@ pub enum Lookups {
     #[default]
     Outside,
     Inside,
-    /// To neither of them, but to connections that read at READ UNCOMMITTED and are released when this ends. The session holds a
-    /// connection and locks meanwhile, so they give up soon where they would wait for another connection or for a table's definition.
+    /// Statements use neither transaction, but separate READ UNCOMMITTED connections, released when this mode ends. The
+    /// session holds locks meanwhile, so these wait only briefly for a pooled connection or a metadata lock.
     Uncommitted,
 }
 
@@ -55,12 +55,12 @@ pub trait Servers {
     /// MySQL's number for an error, if it has one.
     fn error_code(error: &Self::Error) -> Option<u16>;
 
-    /// How the session's SQL is read.
+    /// The session's settings for lexing and parsing SQL.
     fn dialect(&self) -> (LexOptions, Modes);
 
     fn catalog<'a>(&'a self, scope: &'a Self::Scope) -> &'a dyn Catalog;
 
-    /// A shard to ask about the keyspace's tables: all have the same.
+    /// Any shard of the keyspace, for reading table definitions, which are the same in all shards.
     fn any_shard(&self, scope: &Self::Scope, keyspace: &str) -> Result<Shard, Self::Error>;
 
     /// Runs a query of `information_schema` on the server of a shard.
@@ -69,7 +69,7 @@ pub trait Servers {
     /// Runs a query of `information_schema` with the router's own account, outside the session's transaction.
     async fn query_as_router(&mut self, part: &Part) -> Result<Vec<Row>, Self::Error>;
 
-    /// The same for a query of a keyspace's tables, with an account that can read all of them and no others.
+    /// Queries a keyspace's tables outside the session's transaction, with an account that can read just that keyspace.
     async fn query_as_keyspace(
         &mut self,
         keyspace: &str,
@@ -94,7 +94,7 @@ pub trait Servers {
     /// Takes `count` consecutive numbers from a sequence, and returns the first.
     async fn next_numbers(&mut self, sequence: &Sequence, count: u64) -> Result<u64, Self::Error>;
 
-    /// Afterwards [`Catalog::is_past`] holds for this id.
+    /// Raises a sequence above `id`, so that [`Catalog::is_past`] is true for it.
     async fn raise_sequence(
         &mut self,
         scope: &mut Self::Scope,
@@ -109,13 +109,13 @@ pub trait Servers {
         table: (&str, &[u8]),
     ) -> Result<(), Self::Error>;
 
-    /// Finds the scope of a statement that the planner has written, and calls [`crate::prepare`] with it.
+    /// Plans a statement that the planner has generated: finds its scope, and calls [`crate::prepare`] with it.
     async fn prepare_inner(&mut self, sql: &[u8]) -> Result<Plan, Self::Error>;
 
     /// Runs `sql` on the server and in the schema of `part`.
     async fn query(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Rows, Self::Error>;
 
-    /// The same for an answer of any size. `take` gets each row, which has `width` values. Returns the number of warnings.
+    /// Like `query`, for a result of any size. `take` gets each row of `width` values. Returns the number of warnings.
     async fn stream(
         &mut self,
         part: Option<&Part>,
@@ -128,7 +128,7 @@ pub trait Servers {
         Ok(result.warnings)
     }
 
-    /// The same for a query that is only sent for the types of its columns.
+    /// Like `query`, but returns only the column definitions.
     async fn describe(
         &mut self,
         part: Option<&Part>,
@@ -137,7 +137,7 @@ pub trait Servers {
         Ok(self.query(part, sql).await?.columns)
     }
 
-    /// The same for a write.
+    /// Runs a write on the server and in the schema of `part`.
     async fn write(&mut self, part: Option<&Part>, sql: Vec<u8>) -> Result<Changes, Self::Error>;
 
     /// Runs the queries of all fetches, at the same time if it can. `take` gets each row with the index of its fetch.
@@ -147,7 +147,7 @@ pub trait Servers {
         take: impl FnMut(usize, &Row) -> Result<(), Refusal>,
     ) -> Result<(), Self::Error>;
 
-    /// Fails if the server of `part` would change the fetched rows that it is about to get.
+    /// Fails if the server of `part` would alter the values of the fetched rows that are about to be sent to it.
     async fn check_receiver(
         &mut self,
         _part: &Part,
@@ -159,13 +159,13 @@ pub trait Servers {
     /// Begins a transaction for the statement, unless one is open.
     async fn begin(&mut self) -> Result<(), Self::Error>;
 
-    /// Has the statement's further reads see one snapshot of each server. That takes a transaction, which the caller ends after the
-    /// last row. `first` is the part that runs next.
+    /// Makes the statement's further reads use one snapshot on each server. This needs a transaction, which the caller
+    /// ends after the last row. `first` is the part that runs next.
     async fn begin_snapshot(&mut self, first: Option<&Part>) -> Result<(), Self::Error>;
 
     fn is_autocommit(&self) -> bool;
 
-    /// Returns the previous value.
+    /// Chooses the transaction that the next statements use, and returns the previous choice.
     fn set_lookups(&mut self, lookups: Lookups) -> Lookups;
 
     /// The lookup rows that are to be deleted after the commit.

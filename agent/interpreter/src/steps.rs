@@ -5,11 +5,11 @@ use vt_sql::splice::{qualified, quoted};
 
 use crate::servers::{Changes, ERRORS_OF_WAITING, Lookups, Row, Servers};
 
-/// As a server's `max_error_count`: further warnings are counted and not kept.
+/// The most warnings that are kept, like MySQL's `max_error_count`. Further ones are only counted.
 const CONDITIONS_MAX: usize = 1_024;
 
 impl Changes {
-    /// `conditions` are rows of SHOW WARNINGS.
+    /// A result with only warnings. `conditions` are rows of SHOW WARNINGS.
     pub fn of_warnings(conditions: Vec<Row>) -> Self {
         Changes {
             warnings: u16::try_from(conditions.len()).unwrap_or(u16::MAX),
@@ -18,14 +18,14 @@ impl Changes {
         }
     }
 
-    /// Adds those of a later part of the same statement.
+    /// Adds the result of a later part of the same statement.
     pub fn add(&mut self, later: Changes) {
         self.first_number = self.first_number.or(later.first_number);
         add(self, later, 1);
     }
 }
 
-/// Stops at the first error. The caller has begun a transaction, and undoes the earlier steps then.
+/// Runs the steps until the first error. The caller has begun a transaction, and must then undo the earlier steps.
 pub async fn run_steps<S: Servers>(
     servers: &mut S,
     steps: &[WriteStep],
@@ -38,10 +38,10 @@ pub async fn run_steps<S: Servers>(
     Ok(total)
 }
 
-/// What the rows of a step mean for the client.
+/// How a step's result counts towards the result that the client gets.
 #[derive(Clone, Copy)]
 struct Counting<'a> {
-    /// Each row that it changes counts so many times.
+    /// How many affected rows the client is told for each row that the step changes.
     weight: u64,
     new_ids: Option<&'a NewIds>,
 }
@@ -101,7 +101,7 @@ async fn run_in_lookups<S: Servers>(
     done
 }
 
-/// A statement that the planner has written is planned only now, because it may depend on the steps before it.
+/// Plans and runs a generated statement. It is planned this late because it may depend on the earlier steps.
 async fn run_inner<S: Servers>(
     servers: &mut S,
     sql: &[u8],
@@ -128,7 +128,7 @@ async fn run_inner<S: Servers>(
     Ok(())
 }
 
-/// The smallest of the new ids that has a row now, after a part of the INSERT has changed rows.
+/// The smallest generated id whose row was really inserted, after one part of the INSERT has changed rows.
 async fn first_inserted<S: Servers>(
     servers: &mut S,
     part: &Part,
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_clients_own_rows_are_counted() {
+    fn affected_rows_count_the_clients_rows_but_not_lookup_rows() {
         let changes = |last_insert_id| Changes {
             affected_rows: 3,
             last_insert_id,
@@ -201,7 +201,7 @@ mod tests {
             conditions: vec![Vec::new(); 400],
         };
         let mut total = Changes::default();
-        // A lookup's row, the client's rows, and an UPDATE that stands for ON DUPLICATE KEY UPDATE.
+        // The steps: a lookup row, the client's rows, and an UPDATE that replaces ON DUPLICATE KEY UPDATE.
         for (id, weight) in [(7, 0), (8, 1), (9, 2)] {
             add(&mut total, changes(id), weight);
         }

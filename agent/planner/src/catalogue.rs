@@ -52,13 +52,13 @@ pub use session::{Fact, with_facts};
 pub use subject::{Question, Subject};
 pub use vt_sql::ddl::KeyPart;
 
-/// A sharded keyspace, and the shard that answers for it.
+/// A sharded keyspace, and the shard that answers metadata queries for it.
 #[derive(Debug, Clone, Copy)]
 pub struct AnsweringShard<'a> {
     pub keyspace: &'a str,
-    /// The schema in which the connection is.
+    /// The schema of that shard, which is the connection's current database.
     pub schema: &'a str,
-    /// The schemas of all shards that its server may have, of this keyspace and of others: no client is to see them.
+    /// All shard schemas that this server may have, of any keyspace. Clients must not see them.
     pub shards: &'a [&'a str],
 }
 
@@ -68,7 +68,7 @@ impl AnsweringShard<'_> {
         others.filter(|shard| *shard != self.schema)
     }
 
-    /// `('shop$40_80', 'shop$80_')`
+    /// The schemas to hide as a SQL list, such as `('shop$40_80', 'shop$80_')`.
     fn hidden_list(&self, name: impl Fn(&str) -> String) -> String {
         let names: Vec<_> = self.hidden().map(|it| literal(&name(it))).collect();
         format!("({})", names.join(", "))
@@ -79,9 +79,10 @@ impl AnsweringShard<'_> {
     }
 }
 
-/// The text by which the shard answers a statement about the keyspace itself. What says nothing of it comes back as it is.
+/// Rewrites a metadata statement so that one shard can answer for the keyspace. Other statements are returned
+/// unchanged.
 ///
-/// Tables of the keyspace stay as they are named, except behind EXPLAIN, DESCRIBE and SHOW.
+/// Names of the keyspace's tables are rewritten only after EXPLAIN, DESCRIBE and SHOW.
 pub fn rewrite<'a>(
     sql: &'a [u8],
     options: &LexOptions,
@@ -111,10 +112,10 @@ pub fn rewrite<'a>(
     })
 }
 
-/// Whether a text may be one of these: a look at its bytes, for every statement pays it. DATABASE() and SCHEMA() may hide
-/// anywhere, and `information_schema` has the one word in it.
+/// A cheap byte scan, run for every statement, for whether it may be a metadata statement. DATABASE() and SCHEMA() may
+/// appear anywhere, and the search for "schema" also finds `information_schema`.
 fn may_ask(sql: &[u8]) -> bool {
-    // SHOW, DESCRIBE, EXPLAIN, and comments that may stand before them.
+    // SHOW, DESCRIBE, EXPLAIN, and the comments that may precede them.
     const BEGINNINGS: [&[u8]; 6] = [b"show", b"desc", b"expl", b"/", b"-", b"#"];
     let start = sql.trim_ascii_start();
     BEGINNINGS.iter().any(|word| begins(start, word))
@@ -125,7 +126,7 @@ fn may_ask(sql: &[u8]) -> bool {
         })
 }
 
-/// In any case.
+/// Whether `text` starts with `word`, ignoring case.
 fn begins(text: &[u8], word: &[u8]) -> bool {
     let start = text.get(..word.len());
     start.is_some_and(|it| it.eq_ignore_ascii_case(word))
@@ -136,7 +137,7 @@ fn contains(text: &[u8], word: &[u8]) -> bool {
         .any(|it| it.eq_ignore_ascii_case(word))
 }
 
-/// The places of `DATABASE()` and `SCHEMA()` from a byte on.
+/// The spans of the `DATABASE()` and `SCHEMA()` calls from byte offset `from` on.
 fn own_names(sql: &[u8], from: usize, options: &LexOptions) -> Vec<Span> {
     let mut found = Vec::new();
     let cursor = Cursor::new(sql, from, options).of_one_statement();
@@ -156,7 +157,7 @@ fn own_names(sql: &[u8], from: usize, options: &LexOptions) -> Vec<Span> {
     found
 }
 
-/// The schema for the keyspace, wherever that stands before a dot or behind FROM.
+/// The spans in which the statement names the keyspace, before a dot or after FROM.
 fn qualifiers(sql: &[u8], place: &AnsweringShard<'_>, statement: &Statement) -> Vec<Span> {
     let is_keyspace = |span: &&Span| place.is_keyspace(&span.name_of(sql));
     statement
@@ -167,7 +168,7 @@ fn qualifiers(sql: &[u8], place: &AnsweringShard<'_>, statement: &Statement) -> 
         .collect()
 }
 
-/// A string that every `sql_mode` reads alike.
+/// A string literal that means the same in every `sql_mode`.
 fn literal(text: &str) -> String {
     match text.contains('\\') {
         true => {

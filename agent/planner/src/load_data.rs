@@ -14,19 +14,19 @@ use vt_sql::{
 use self::fields::{Field, Format};
 use crate::sharding::{Column, Refusal};
 
-/// The statement, and how much of its file was read.
+/// A parsed LOAD DATA statement, and how much of its file has been read.
 #[derive(Debug)]
 pub struct LoadData {
     pub file: Vec<u8>,
     /// The keyspace, if the statement names one.
     pub keyspace: Option<Vec<u8>>,
     pub table: Vec<u8>,
-    /// That of the file. None: the default of the database.
+    /// The file's character set. `None` means the database's default.
     pub charset: Option<String>,
     pub replaces: bool,
     format: Format,
     lines_to_skip: u64,
-    /// Where the fields of a line go. Empty: into all columns.
+    /// The column or variable for each field of a line. Empty means all columns.
     targets: Vec<Target>,
     /// For each target, whether it is a column with a character set.
     is_text: Vec<bool>,
@@ -38,7 +38,7 @@ pub struct LoadData {
 #[derive(Debug, PartialEq, Eq)]
 enum Target {
     Column(Vec<u8>),
-    /// In lower case.
+    /// A user variable, with its name in lower case.
     Variable(Vec<u8>),
 }
 
@@ -49,12 +49,12 @@ enum Piece {
     Field(usize),
 }
 
-/// Rows of the file as one statement.
+/// One INSERT or REPLACE statement made from lines of the file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     pub sql: Vec<u8>,
     pub rows: u64,
-    /// The bytes of the file that it stands for.
+    /// How many bytes of the file the batch covers.
     pub length: usize,
     /// The rows with too few fields and those with too many, counted from 1.
     pub short_rows: Vec<u64>,
@@ -184,7 +184,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Up to the next comma outside parentheses.
+    /// Parses an expression of the SET clause, up to the next comma outside parentheses.
     fn expression(&mut self, targets: &[Target]) -> Vec<Piece> {
         let (mut pieces, mut depth, mut last): (_, usize, Option<Span>) = (Vec::new(), 0, None);
         while let Some(item) = self.items.next_if(|it| depth > 0 || it.symbol != b',') {
@@ -285,7 +285,7 @@ impl LoadData {
         })
     }
 
-    /// Adds what the statement leaves to the table and the database.
+    /// Fills in the defaults that the statement omits: the table's columns and the database's character set.
     pub fn complete(&mut self, columns: &[Column], default_charset: &str) -> Result<(), Refusal> {
         // In other character sets, a separator or a backslash can be the second byte of a character.
         const SIMPLE: [&str; 11] = [
@@ -308,7 +308,7 @@ impl LoadData {
                 .map(|it| Target::Column(it.name.clone().into_bytes()))
                 .collect();
         }
-        // SET comes last, so a field of the same column is dropped.
+        // SET is applied last, so a field for a column that SET also assigns is discarded.
         for target in &mut self.targets {
             let is_it = |name: &[u8]| matches!(&*target, Target::Column(it) if it.eq_ignore_ascii_case(name));
             if !self.computed.iter().any(|it| is_it(&it.0)) {
@@ -329,7 +329,7 @@ impl LoadData {
         Ok(())
     }
 
-    /// The whole lines at the start of `bytes`. `is_end`: the file has no more bytes.
+    /// Converts the complete lines at the start of `bytes` to one statement. `is_end` means the file has no more bytes.
     pub fn batch(&mut self, bytes: &[u8], is_end: bool) -> Batch {
         let mut batch = Batch::default();
         while self.lines_to_skip > 0 {
@@ -351,7 +351,7 @@ impl LoadData {
                 .extend_from_slice(if batch.rows == 0 { b"(" } else { b",(" });
             batch.rows += 1;
             self.put_row(&fields, &mut batch.sql);
-            // A separator may end the last field, too.
+            // A trailing separator after the last field does not count as an extra field.
             let ends_empty =
                 fields.len() == self.targets.len() + 1 && fields.last() == Some(&Some(Vec::new()));
             if fields.len() < self.targets.len() {
@@ -363,7 +363,7 @@ impl LoadData {
         batch
     }
 
-    /// A server cannot stop a client that sends a file, so with LOCAL it skips duplicates and converts bad values, as IGNORE does.
+    /// The start of the INSERT. LOCAL implies IGNORE, as in MySQL, which cannot stop a client that is sending a file.
     fn head(&self) -> Vec<u8> {
         let stored = self.targets.iter().filter_map(|it| match it {
             Target::Column(name) => Some(name),
@@ -438,7 +438,7 @@ impl LoadData {
             return sql.push(b'\'');
         }
         let charset = self.charset.as_deref().unwrap_or("binary");
-        // A server refuses a literal that is not valid in its character set, as it should unless the column is a BLOB.
+        // MySQL rejects a literal that is invalid in its character set. That is correct, unless the column is a BLOB.
         let is_valid =
             is_text || !charset.starts_with("utf8") || std::str::from_utf8(bytes).is_ok();
         sql.extend(
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_become_rows_wherever_the_file_is_cut() {
+    fn the_same_rows_result_wherever_the_file_is_split() {
         let sql = r#"LOAD DATA LOCAL INFILE 'f' INTO TABLE k.t FIELDS TERMINATED BY ',' OPTIONALLY ENCLOSED BY '"' LINES TERMINATED BY '\r\n' IGNORE 1 LINES"#;
         let file =
             "a,b\r\n1,\"x,\"\"y\r\n\"\r\n\\N,NULL\r\n\"NULL\",\"a\"b\"\r\n3\r\n4,é,5".as_bytes();
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_stand_for_their_fields() {
+    fn user_variables_in_set_are_replaced_by_their_fields() {
         let mut load = load(
             "LOAD DATA LOCAL INFILE 'f' REPLACE INTO TABLE t LINES STARTING BY '>' (@V, a, b) SET b = IF(@v = '', @other, @v)",
         );

@@ -1,6 +1,6 @@
 //! A result set that the planner computes itself, without a server.
 
-/// An answer: texts under the names of columns.
+/// A result set of column names and text values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Rows {
     pub columns: Vec<String>,

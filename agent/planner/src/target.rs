@@ -7,25 +7,25 @@ use vt_sql::{
 };
 use vt_vschema::vindex::KeyspaceId;
 
-/// Read from the back, for keyspaces may have a `:` in their own names.
+/// A parsed database name. It is parsed from the end, because a keyspace name may contain `:`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// Empty: the session's own, as in `@replica`.
+    /// Empty means the session's current keyspace, as in `@replica`.
     pub keyspace: String,
-    /// As it stands: `primary`, `replica`, `rdonly`, perhaps with a tablet behind a `|`.
+    /// The text after `@`: `primary`, `replica` or `rdonly`, optionally followed by `|` and a tablet.
     pub role: Option<String>,
     pub place: ShardTarget,
 }
 
-/// Which part of the keyspace is meant. Statements for anything but all of it are sent as they are.
+/// The part of the keyspace that a target selects. Unless it is `Whole`, statements are sent unplanned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ShardTarget {
     Whole,
-    /// By the text of its range: `-80`, or `0` where there is one.
+    /// One shard, named by its range, such as `-80`; `0` if it is the only shard.
     Shard(String),
-    /// The shard that has this id.
+    /// The shard that owns this keyspace id.
     Id(KeyspaceId),
-    /// The shards that together are this range; an empty end is no bound.
+    /// The shards that make up this range. An empty bound means unbounded.
     Range {
         from: KeyspaceId,
         to: KeyspaceId,
@@ -33,7 +33,7 @@ pub enum ShardTarget {
 }
 
 impl ShardTarget {
-    /// The first id of shards that are named by their range, and the first behind them; an empty one is no bound.
+    /// The start and exclusive end of the keyspace id range, if one is named. An empty id means unbounded.
     pub fn bounds(&self) -> Option<(KeyspaceId, KeyspaceId)> {
         match self {
             ShardTarget::Shard(name) if name == "0" => in_brackets("-")?.bounds(),
@@ -44,7 +44,7 @@ impl ShardTarget {
     }
 }
 
-/// The text for one shard of those that a session has chosen: where it names their keyspace, it means that shard.
+/// Rewrites `sql` for one of the session's selected shards: replaces the keyspace name by that shard's schema.
 pub fn in_shard(sql: &[u8], statement: &Statement, keyspace: &str, schema: &str) -> Vec<u8> {
     let mut splices = Splices::default();
     for span in &statement.schemas {
@@ -64,7 +64,7 @@ impl Target {
         Self::parse(std::str::from_utf8(name).ok()?).filter(|it| it.role.is_none())
     }
 
-    /// Reads the name of a database, without quotes. `None`: it is written in no such way.
+    /// Parses an unquoted database name. `None` if it is not a valid target.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, role) = match text.rsplit_once('@') {
             Some((rest, role)) => (rest, Some(role.to_owned())),
@@ -93,7 +93,7 @@ impl Target {
     }
 }
 
-/// `80`, `40-80`, `-80`
+/// Parses the text between the brackets: `80`, `40-80` or `-80`.
 fn in_brackets(text: &str) -> Option<ShardTarget> {
     match text.split_once('-') {
         None if text.is_empty() => None,

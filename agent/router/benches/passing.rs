@@ -1,5 +1,5 @@
-//! A client, the router and a real mysqld: the same statement passes as often as asked for. `tests/bench/instructions` runs it
-//! under callgrind. `cargo bench -p vt-router --bench passing -- [sharded-]text|prepared STATEMENTS`; asserts and prints nothing.
+//! Sends one statement repeatedly through the router to a real mysqld; asserts and prints nothing. Run under callgrind
+//! by `tests/bench/instructions`: `cargo bench -p vt-router --bench passing -- [sharded-]text|prepared STATEMENTS`.
 
 #![expect(clippy::unwrap_used, reason = "what cannot go on shall stop")]
 #![allow(

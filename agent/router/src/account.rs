@@ -12,8 +12,8 @@ use super::net::tls;
 use super::state::State;
 use super::users::Known;
 
-/// Takes over what has changed about the user since its last command. Fails if there is no such user any more, or if it must show a
-/// certificate now and the client showed none.
+/// Applies changes made to the user since the session's last command. Fails if the user has been dropped, or now
+/// requires a certificate that the client did not present.
 pub fn renew_account(
     worker: &Worker,
     shared: &Shared,
@@ -48,8 +48,8 @@ pub fn renew_account(
     Ok(())
 }
 
-/// Whether the client shows what the user must show. Where it does not, the log says why, and the client is to hear
-/// what a wrong password hears.
+/// Whether the client presents the certificate that the user requires. If not, the reason is logged, and the client
+/// should get the same error as for a wrong password.
 pub fn shows_certificate(
     shared: &Shared,
     client: &Channel,

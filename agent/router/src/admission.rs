@@ -36,7 +36,7 @@ impl<'a> Admission<'a> {
             self.check_workflows(&analysis.schemas, sql)?;
         }
         if matches!(analysis.first.kind, Kind::Show(_) | Kind::LockTables) {
-            // Dumps send these, perhaps to a router that has never heard of the move.
+            // Dumps send such statements, perhaps to a router that has never heard of the move.
             check_unparked(sql, &self.state.common.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
@@ -51,7 +51,7 @@ impl<'a> Admission<'a> {
         if has_reserved_format(sql, lex) {
             return Err(CommitError::ReservedFormat.into());
         }
-        // A text with an upload is sent as a whole, so the owner could not be checked.
+        // A query with LOAD DATA LOCAL is sent as a whole, so the XA transaction's owner could not be checked.
         let ends = |it: Statement| it.kind == Kind::Xa && it.traits.contains(Traits::XA_OVER);
         if analysis.uploads && !self.state.is_administrator() && statements(sql, lex).any(ends) {
             return Err(CommitError::XaBesideUpload.into());
@@ -62,7 +62,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Whether the user may run a text that needs this and names these keyspaces.
+    /// Checks that the user has the rights in `needs` for a text that names these keyspaces.
     pub fn check_rights(
         &self,
         needs: Needs,
@@ -72,7 +72,7 @@ impl<'a> Admission<'a> {
         let Some(user) = self.state.known_user() else {
             return Err(RouterError::UserDropped(self.state.user.clone()));
         };
-        // Accounts have privileges there for atomic commits, which are for the router's statements alone.
+        // Users' accounts have privileges on the internal schema for atomic commits, but only the router may use them.
         let is_internal = |it: &String| {
             it.eq_ignore_ascii_case(SCHEMA) && self.worker.topology.load().keyspace(it).is_none()
         };
@@ -86,7 +86,7 @@ impl<'a> Admission<'a> {
         let checked = checked.or_else(|error| self.check_tables(user, needs, (named, text), error));
         checked.map_err(|error| {
             match error {
-                // A server refuses a query by its table (1142), also where the account has no right at all.
+                // MySQL refuses a query with a table error (1142), even without any rights in the database.
                 RouterError::DatabaseDenied { user, database }
                     if is_query(&classify(text, &self.state.common.lex).kind) =>
                 {
@@ -134,7 +134,7 @@ impl<'a> Admission<'a> {
             let is_one = |name: &[u8]| name == one.as_bytes() || name == other.as_bytes();
             listed.filter(|it| is_one(it.0)).count() == 2
         };
-        // Only the names matter here, and they are granted in UTF-8.
+        // Only the names matter here, and grants store them in UTF-8.
         let sql = decode(text, &self.state.charset());
         let text = tables::Text {
             sql: sql.as_bytes(),
@@ -147,8 +147,8 @@ impl<'a> Admission<'a> {
         tables::check(user, needs, &text, refusal)
     }
 
-    /// Whether a text that names these keyspaces takes the session's connection out of its schema. It goes to the information schema
-    /// then, for it cannot be without one again, and names without a keyspace are looked up there.
+    /// Whether a text that names these keyspaces moves the session's connection out of its schema. A schema cannot be
+    /// unset, so the connection goes to `information_schema`, and unqualified names resolve there.
     fn leaves_schema(&self, needs: Needs, named: &[String]) -> bool {
         let own = self.state.database_name();
         let lease = self.state.lease.as_ref();
@@ -164,7 +164,7 @@ impl<'a> Admission<'a> {
         matches!(found, Ok((_, None)))
     }
 
-    /// A row that is put into one shard by name may lie where its keyspace never looks for it.
+    /// Refuses an INSERT into a shard chosen by name, because the keyspace might never look for the row there.
     pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
         let is_there = matches!(&self.state.common.database, Some(Database::Shard { range, .. }) if !range.is_full());
         let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
@@ -177,7 +177,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Whether the user may send one more statement now.
+    /// Enforces the user's limit on statements per second.
     pub fn check_pace(&self) -> Result<(), RouterError> {
         let Some(account) = &self.state.common.account else {
             return Ok(());
@@ -193,7 +193,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    /// Whether the user may make it its database.
+    /// Checks that the user may select this database.
     pub fn check_entry(&self, database: &Database) -> Result<(), RouterError> {
         let name = database.name();
         match self.state.known_user() {

@@ -19,30 +19,30 @@ use crate::rights;
 use crate::state::{TransactionEnd, Visibility};
 use crate::users::Needs;
 
-/// A text of one or several statements.
+/// The analysis of a query text, which may hold several statements.
 #[derive(Debug)]
 pub struct Analysis {
     /// The plan of the only statement, or of the first.
     pub plan: Plan,
     pub is_read_only: bool,
-    /// It may change rows in the open transaction, whatever stored functions it calls. A locking read does not.
+    /// Whether it may change rows in the open transaction, not counting stored functions. False for a locking read.
     pub may_write: bool,
-    /// What the user must be allowed.
+    /// The privileges that the user needs.
     pub needs: Needs,
     pub traits: Traits,
     pub untracked: Untracked,
     pub visibility: Visibility,
-    /// It sets the collation of the connection without naming it.
+    /// Whether it changes `collation_connection` implicitly, as SET NAMES does.
     pub hides_collation: bool,
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
-    /// LOAD DATA LOCAL stands in it.
+    /// Whether the text contains LOAD DATA LOCAL.
     pub uploads: bool,
-    /// PREPARE of a text that stands in a variable.
+    /// Whether it is a PREPARE whose SQL is in a user variable.
     pub prepares_variable: bool,
-    /// The sharding planner places it, even if none of its keyspaces is sharded.
+    /// Whether the sharding planner must route it, even if none of its keyspaces is sharded.
     pub is_planned: bool,
-    /// The first statement, for those that the router answers itself.
+    /// The first statement, needed when the router answers it itself.
     pub first: Statement,
 }
 
@@ -51,7 +51,7 @@ pub fn analyse(sql: &[u8], options: &LexOptions) -> Result<Analysis, RouterError
     analyse_classified(classify(sql, options), sql, options)
 }
 
-/// The same, where the text's first statement is classified already.
+/// Like `analyse`, when the first statement has already been classified.
 pub fn analyse_classified(
     first: Statement,
     sql: &[u8],
@@ -92,7 +92,7 @@ pub fn analyse_classified(
             analysis.visibility = analysis.visibility.max(visibility(&statement, sql));
             analysis.hides_collation |= hides_collation(&statement);
             analysis.uploads |= uploads(&statement);
-            // A commit anywhere in the text makes the outcome of the whole unknown when it is lost.
+            // If the text contains a COMMIT anywhere, its outcome is unknown when the connection is lost.
             analysis.ends_transaction = match (analysis.ends_transaction, end_of(plan)) {
                 (Some(TransactionEnd::Commit), _) | (_, Some(TransactionEnd::Commit)) => {
                     Some(TransactionEnd::Commit)
@@ -114,14 +114,14 @@ pub fn analyse_classified(
 }
 
 impl Analysis {
-    /// Does the router answer it itself, and never a server?
+    /// Whether the router answers a statement with this plan itself, without a server.
     #[must_use]
     pub fn is_local(&self) -> bool {
         is_local(self.plan)
     }
 
-    /// Must the text ask for reports of what it sets? `chooses`: the client has said itself of what it wants to be told, and keeps its
-    /// connection for it.
+    /// Whether the text must be rewritten so that the server reports the variables it sets. `chooses`: the client has
+    /// set its own list of tracked variables, and is pinned to its connection for that.
     #[must_use]
     pub fn asks_for_reports(&self, chooses: bool) -> bool {
         self.untracked == Untracked::Reports || (self.hides_collation && !chooses)
@@ -149,7 +149,7 @@ pub fn statements_with_text<'a>(
     })
 }
 
-/// Whether it is planned by its tables; what else there is, any shard answers or none.
+/// Whether a statement of this kind is routed by its tables. Other kinds run on any shard, or on none.
 #[must_use]
 pub fn is_query(kind: &Kind) -> bool {
     matches!(
@@ -158,12 +158,12 @@ pub fn is_query(kind: &Kind) -> bool {
     )
 }
 
-/// What the text needs that a statement prepares: as if it stood here itself.
+/// The privileges and schemas that the SQL inside a PREPARE needs, as if it were run directly.
 #[derive(Default)]
 struct Prepares {
     needs: Needs,
     schemas: Vec<String>,
-    /// It stands in a variable, and is not known yet.
+    /// The SQL is in a user variable, so it is not known yet.
     variable: bool,
 }
 
@@ -200,7 +200,7 @@ fn check_alone(plan: Plan) -> Result<(), RouterError> {
     }
 }
 
-/// A server reads each statement of a text when those before it have run.
+/// Refuses a SET that changes how later statements of the text are lexed: MySQL parses them after it has run.
 fn check_reading(
     statement: &Statement,
     sql: &[u8],
@@ -216,7 +216,7 @@ fn check_reading(
     }
 }
 
-/// Whether texts are certainly read as before when this is set.
+/// Whether this assignment certainly does not change how SQL is lexed.
 fn keeps_reading(assignment: &Assignment, sql: &[u8], options: &LexOptions) -> bool {
     let value = assignment.value.of(sql);
     match (assignment.scope, &assignment.name[..]) {
@@ -236,7 +236,7 @@ fn keeps_reading(assignment: &Assignment, sql: &[u8], options: &LexOptions) -> b
     }
 }
 
-/// Does the router answer it itself, and never a server?
+/// Whether the router answers a statement with this plan itself, without a server.
 fn is_local(plan: Plan) -> bool {
     matches!(
         plan,
@@ -310,11 +310,11 @@ fn visibility(statement: &Statement, sql: &[u8]) -> Visibility {
             .split(|byte| !byte.is_ascii_alphanumeric())
             .any(is_query)
     };
-    // A function may read tables, and a temporary table be made of others.
+    // A stored function may read tables, and a temporary table may be created from other tables.
     let reads_besides = Traits::STORED_FUNCTION | Traits::TEMPORARY_TABLE;
     match &statement.kind {
         _ if statement.traits.intersects(reads_besides) => Visibility::All,
-        // The next transaction begins at once.
+        // AND CHAIN starts the next transaction immediately.
         Kind::Commit(completion) | Kind::Rollback(completion) if completion.chain => {
             Visibility::All
         }
@@ -338,7 +338,7 @@ fn hides_collation(statement: &Statement) -> bool {
     matches!(&statement.kind, Kind::Set(assignments) if reports::hides_collation(assignments))
 }
 
-/// Adds the names, some perhaps twice, and never many more than there are different ones.
+/// Adds the statement's schema names. Duplicates are removed only when the vector is full, which bounds its size.
 fn add_schemas(schemas: &mut Vec<String>, statement: &Statement, sql: &[u8]) {
     for span in &statement.schemas {
         let name = span.name_of(sql);
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_and_writes() {
+    fn selects_are_read_only_but_writes_locking_reads_and_begin_are_not() {
         assert!(analysed("SELECT 1").is_read_only);
         assert!(analysed("SELECT 1; SELECT 2").is_read_only);
         for sql in [
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seen_of_earlier_writes() {
+    fn statements_are_classified_by_which_earlier_writes_they_can_see() {
         for (sql, visibility) in [
             ("SET NAMES utf8mb4", Visibility::Nothing),
             ("SET @x = (select max(id) FROM t)", Visibility::All),
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_transactions() {
+    fn commit_and_rollback_are_detected_as_ending_the_transaction() {
         assert_eq!(
             analysed("COMMIT").ends_transaction,
             Some(TransactionEnd::Commit)
@@ -429,12 +429,12 @@ mod tests {
     }
 
     #[test]
-    fn keyspaces_are_named_once() {
+    fn each_keyspace_is_listed_once() {
         assert_eq!(
             analysed("SELECT * FROM a.t JOIN `a`.u JOIN b.v").schemas,
             ["a", "b"]
         );
-        // Also where a text names so many that each could not be compared with all others.
+        // This must also work with too many names to compare each with all others.
         let many: Vec<String> = (0..200_000)
             .map(|it| format!("k{}.t", it % 100_000))
             .collect();
@@ -443,14 +443,14 @@ mod tests {
     }
 
     #[test]
-    fn some_must_stand_alone() {
+    fn use_among_other_statements_and_create_database_are_refused() {
         let refused = analyse(b"USE a; SELECT 1", &LexOptions::default());
         assert_eq!(refused.unwrap_err(), RouterError::NotAmongSeveral);
         assert!(analyse(b"CREATE DATABASE a", &LexOptions::default()).is_err());
     }
 
     #[test]
-    fn nothing_stands_behind_what_changes_the_reading() {
+    fn statements_after_a_set_that_changes_lexing_are_refused() {
         for (sql, is_read_alike) in [
             (
                 "SET sql_mode = 'NO_BACKSLASH_ESCAPES'; SELECT '\\'; DELETE FROM t; -- '",

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use vt_proto::gtid::GtidSet;
 
-/// Why the archive gives no more.
+/// An error while reading from the archive.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct ReplayError {
     pub text: String,
-    /// Another attempt would meet the same.
+    /// Whether the error is permanent, so that a retry would fail too.
     pub lasts: bool,
 }
 

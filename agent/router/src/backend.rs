@@ -62,40 +62,40 @@ use super::state::{LockChange, State, TransactionEnd, Visibility};
 use super::topology::Topology;
 use crate::spans::Span;
 
-/// Longer statements are not read a second time.
+/// Longer statements are not parsed a second time.
 const SHORT_LENGTH_MAX: usize = 4096;
-/// How long a replica that could not be reached is passed over.
+/// How long an unreachable replica is skipped.
 const SHUN_TIME: Duration = Duration::from_secs(1);
-/// How long a server is not asked again whether it knows a user of this router alone.
+/// How long the router remembers that a server has no account for a user of this router's local file.
 const STRANGER_TIME: Duration = Duration::from_secs(60);
 
-/// What the sessions of one thread share.
+/// The state shared by the sessions of one thread.
 #[derive(Debug)]
 pub struct Worker {
     pub topology: Topology,
     pub pool: Rc<Pool>,
     pub hold: Arc<Hold>,
     pub metrics: Metrics,
-    /// Where this router is: replicas of the same cell are asked first.
+    /// This router's cell. Replicas in the same cell are preferred.
     pub cell: Option<CellName>,
-    /// A statement that takes longer is ended.
+    /// Statements that run longer than this are killed.
     pub statement_time_max: Option<Duration>,
-    /// A client that takes nothing of its answer for so long is left.
+    /// A client that reads none of its response for this long is disconnected.
     pub client_write_time_max: Duration,
-    /// What replicas may answer, for sessions that have not said so themselves.
+    /// The default settings for replica reads, for sessions that have not set their own.
     pub reads: Defaults,
     pub applied: reads::Applied,
     pub digests: Arc<ThreadDigests>,
     pub statement_log: StatementLog,
-    /// `None`: no statement has a span.
+    /// Selects the statements to trace. `None` disables tracing.
     pub sampler: Option<Sampler>,
     pub shunned: RefCell<BTreeMap<Endpoint, Instant>>,
-    /// Users of this router alone whom these servers do not know: they come with the routers' account.
+    /// Users local to this router that have no account on a server. They connect with the routers' account instead.
     pub strangers: RefCell<BTreeMap<(Endpoint, String), Instant>>,
     pub catalog: CatalogCache,
     pub statements: StatementCache,
-    /// The same with a small pool of its own. Sessions that fill the main pool with their transactions could not otherwise get a
-    /// connection to take an id.
+    /// A second worker with its own small pool. Without it, sessions whose transactions fill the main pool could not
+    /// get a connection to generate an id.
     pub side: Option<Box<Worker>>,
 }
 
@@ -105,7 +105,7 @@ impl Worker {
         self.side.as_deref().unwrap_or(self)
     }
 
-    /// Which limit it was, in place of a server's word that the statement was interrupted.
+    /// The error that names the exceeded time limit. It replaces MySQL's "query interrupted" error.
     #[must_use]
     pub fn too_long(&self) -> RouterError {
         let limit = self.statement_time_max.unwrap_or_default();
@@ -122,7 +122,7 @@ impl Worker {
             .insert(endpoint.clone(), Instant::now() + SHUN_TIME);
     }
 
-    /// Who stands in no other router's file has no account at other servers.
+    /// Records that a server has no account for this user, who exists only in this router's file.
     pub fn note_stranger(&self, endpoint: &Endpoint, user: &str) {
         let until = Instant::now() + STRANGER_TIME;
         let key = (endpoint.clone(), user.to_owned());
@@ -152,45 +152,45 @@ impl Worker {
     }
 }
 
-/// A command to be carried out.
+/// A command to send to a server.
 #[derive(Debug)]
 pub struct Request {
-    /// Its packets as the client sent them, or as they were put together.
+    /// The command's packets, as the client sent them or as the router built them.
     pub wire: Vec<u8>,
     pub answer: Answer,
-    /// Running it twice does no harm.
+    /// Whether the request is safe to run twice.
     pub is_read_only: bool,
     /// See [`Request::writes`].
     pub may_write: bool,
     pub traits: Traits,
     pub untracked: Untracked,
     pub visibility: Visibility,
-    /// Keyspaces named in the text; empty: the session's own.
+    /// The keyspaces named in the text. Empty means the session's current keyspace.
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
-    /// It does nothing else, so that it does not matter where the session is.
+    /// The request only ends the transaction, so the session's current database does not matter.
     pub only_ends: bool,
-    /// It sets a savepoint or goes back to one, at every replica set where the transaction is open.
+    /// Set for a savepoint statement, which runs on every replica set where the transaction is open.
     pub savepoint: Option<Savepoint>,
-    /// It takes or releases a lock of GET_LOCK() in a way that can be counted.
+    /// Set if the request takes or releases a GET_LOCK() lock in a way that the router can count.
     pub lock: Option<Box<LockChange>>,
-    /// It asks the server to ask for a file of the client.
+    /// Whether this is LOAD DATA LOCAL, for which the server requests a file from the client.
     pub uploads: bool,
-    /// It is a query of `information_schema` that runs in the keyspace it asks about.
+    /// Whether this is an `information_schema` query that runs in the keyspace it asks about.
     pub is_detour: bool,
-    /// The id in its OK packet is one that it has stored, so LAST_INSERT_ID() stays as it is.
+    /// The id in the OK packet was stored explicitly, not generated, so LAST_INSERT_ID() must not change.
     pub keeps_insert_id: bool,
-    /// Under what it is counted.
+    /// The digest under which the statement is counted in the statistics.
     pub digest: Option<DigestId>,
-    /// What it has to do with a prepared statement.
+    /// How the request uses a prepared statement, if it does.
     pub prepared: Option<PreparedUse>,
-    /// It is traced.
+    /// The tracing span, if the request is traced.
     pub span: Option<Box<Span>>,
-    /// Where it goes, whatever it names.
+    /// An explicit destination, which overrides the keyspaces that the text names.
     pub target: Option<Target>,
-    /// Names in a server's errors and column definitions that clients know otherwise.
+    /// The schema names to translate for the client in a server's errors and column definitions.
     pub names: Option<Rc<Names>>,
-    /// For columns that the server reads from a union of shards.
+    /// The original column definitions for columns that the server reads from a union of shards.
     pub origins: Option<Origins>,
 }
 
@@ -241,7 +241,7 @@ impl Request {
         self.may_write || self.traits.contains(Traits::STORED_FUNCTION)
     }
 
-    /// The kind of a statement that may commit implicitly, if it can be read again.
+    /// The kind of the statement, if it may commit implicitly and is short enough to parse again.
     #[must_use]
     pub fn committing_kind(&self, state: &State) -> Option<Kind> {
         let commits = self.traits.contains(Traits::IMPLICIT_COMMIT);
@@ -261,14 +261,14 @@ impl Request {
         }
     }
 
-    /// The same, unless it is too long to be read again.
+    /// Like `sql`, but `None` if the statement is too long to parse again.
     #[must_use]
     pub fn short_sql(&self, capabilities: Capabilities) -> Option<&[u8]> {
         let is_short = self.wire.len() <= HEADER_LENGTH + SHORT_LENGTH_MAX;
         self.sql(capabilities).filter(|_| is_short)
     }
 
-    /// The prepared statement that it executes or goes on with.
+    /// The id of the prepared statement that this request executes, fetches from or resets.
     #[must_use]
     pub fn execution(&self) -> Option<u32> {
         match self.prepared {
@@ -278,12 +278,12 @@ impl Request {
     }
 }
 
-/// A command's part in the life of a prepared statement, by the id that the client knows.
+/// What a command does with a prepared statement, identified by the client's statement id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PreparedUse {
     Prepare(u32),
     Execute(u32),
-    /// FETCH and RESET: only where the statement was executed.
+    /// FETCH or RESET, which must go to the connection that executed the statement.
     Continue(u32),
 }
 
@@ -315,14 +315,14 @@ impl Savepoint {
     }
 }
 
-/// How carrying out ended when it did not end in an answer.
+/// How a request failed without a complete response from the server.
 #[derive(Debug)]
 pub enum Failure {
     /// The client gets this error and the session goes on.
     Answer(RouterError),
-    /// Part of an answer went out: the error must follow with this sequence id.
+    /// Part of a response was already sent, so the error must use this sequence id.
     AnswerAfterPart(RouterError, u8),
-    /// The session cannot go on.
+    /// The client connection failed, which ends the session.
     Client(io::Error),
 }
 

@@ -37,22 +37,22 @@ use super::state::TemporaryTable;
 
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
-/// The keyspaces that statements named.
+/// Cached metadata of the keyspaces that statements have used.
 #[derive(Default)]
 pub struct CatalogCache {
     known: RefCell<BTreeMap<String, Rc<CachedKeyspace>>>,
-    /// Replica sets by the numbers that plans know them by.
+    /// The replica sets, indexed by the numbers that plans use for them.
     sets: RefCell<Vec<Rc<ReplicaSetName>>>,
-    /// For the schema of each shard, that in which connections are for all shards of its replica set: names of tables are whole, and to change
-    /// the schema takes as long as a small statement.
+    /// Maps each shard's schema to one default schema per replica set. Plans qualify their table names, and switching
+    /// schemas costs as much as a small statement.
     homes: RefCell<BTreeMap<String, Rc<str>>>,
-    /// The statement that was lexed last, for all caches of the thread.
+    /// The last statement lexed, shared by all caches of the thread.
     pub skeleton: RefCell<Skeleton>,
     /// Counts DDL in sharded keyspaces, through any thread of any router.
     ddl_count: Arc<AtomicU64>,
     pub rules: rules::Cache,
     pub(super) sequences: Rc<Counters>,
-    /// The keyspaces of sequences that were named without one.
+    /// The resolved keyspace of each sequence that a vschema names without one.
     pub(super) sequence_homes: RefCell<BTreeMap<Vec<u8>, String>>,
 }
 
@@ -62,10 +62,10 @@ impl std::fmt::Debug for CatalogCache {
     }
 }
 
-/// One keyspace with its present shards and vschema.
+/// One keyspace with its current shards and vschema.
 ///
-/// DDL changes no routing, and news of it may get lost. So a table's definition is read again after [`TABLE_TIME_MAX`], and with each new
-/// revision. Cached plans stay unless it has changed.
+/// DDL does not change routing, and its notification may be lost. So table definitions are read again after
+/// [`TABLE_TIME_MAX`], and with each new revision. Cached plans stay unless a definition has changed.
 #[derive(Clone)]
 struct CachedKeyspace {
     route: Arc<KeyspaceRoute>,
@@ -74,42 +74,42 @@ struct CachedKeyspace {
     vschema: Option<Rc<CompiledKeyspace>>,
     shards: Rc<[Shard]>,
     owners: Rc<Owners>,
-    /// Where the statements for each shard go.
+    /// The destination of each shard's statements.
     targets: Rc<[Target]>,
     tables: BTreeMap<Vec<u8>, Table>,
-    /// The definitions that `templates` were made with, also those that are due to be read again.
+    /// The table definitions that `templates` were built from, including those that have expired.
     planned_with: Rc<RefCell<BTreeMap<Vec<u8>, Table>>>,
-    /// Nothing in `tables` is older.
+    /// No entry in `tables` is older than this.
     since: Instant,
-    /// What no client is to see: all schemas of shards, as clients know them.
+    /// Maps the shards' schema names, which clients must not see, to the keyspace name.
     names: Rc<Names>,
     templates: Rc<Templates>,
-    /// They show indexes, too, so they are as old as `tables` at most.
+    /// Cached column definitions of queries. They include index flags, so they expire with `tables`.
     origins: Rc<RefCell<HashMap<Box<[u8]>, Origins>>>,
-    /// They are as old as `tables` at most, too.
+    /// The stored functions that cannot run in just any shard. The list expires with `tables`.
     unusable_functions: Rc<OnceCell<FunctionNames>>,
 }
 
-/// Plans that hold for texts with other values, by how texts are read and by what they are without their values.
+/// Reusable plans, keyed by the lexer settings and by the statement without its literals.
 #[derive(Default)]
 struct Templates {
     all: RefCell<Vec<ReadSo>>,
 }
 
-/// The definitions of a query's columns, as one shard alone gives them.
+/// The column definitions of a query, as a single shard returns them.
 pub type Origins = Rc<[Vec<u8>]>;
 
 struct ReadSo {
     options: LexOptions,
     modes: Modes,
-    /// None: each such text has to be planned.
+    /// `None` marks a statement that must be planned every time.
     known: HashMap<Box<[u8]>, Option<Template>>,
 }
 
-/// Different texts of one keyspace whose plans are kept.
+/// The maximum number of cached plans per keyspace.
 const TEMPLATES_MAX: usize = 2_000;
 
-/// What a server told of a table. Whoever changes it may be at another router, so it is asked again after a while.
+/// A table's cached metadata. It expires, because the table may be altered through another router.
 #[derive(Clone, Default)]
 struct Table {
     columns: Option<Rc<[Column]>>,
@@ -117,10 +117,10 @@ struct Table {
     details: Option<Rc<Details>>,
 }
 
-/// How long a table counts as it was told.
+/// How long a table's metadata is cached.
 const TABLE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Whether rows of the keyspace lie where a vschema says.
+/// Whether the keyspace has a vschema or several shards.
 #[must_use]
 pub fn is_sharded(route: &KeyspaceRoute) -> bool {
     route.vschema.is_some() || route.shards.len() > 1
@@ -260,7 +260,7 @@ impl CatalogCache {
             ddl_count: self.ddl_count.load(Ordering::Acquire),
             unusable_functions: Rc::default(),
             vschema: match is_sharded(route) {
-                // One that says nothing has no tables.
+                // A missing or unusable vschema is treated as one without tables.
                 true => Some(Rc::new(compiled.unwrap_or_default())),
                 false => None,
             },
@@ -281,7 +281,7 @@ impl CatalogCache {
         }
     }
 
-    /// The number that plans know a replica set by.
+    /// The number by which plans refer to a replica set.
     pub fn number(&self, set: &ReplicaSetName) -> usize {
         let mut sets = self.sets.borrow_mut();
         if let Some(number) = sets.iter().position(|it| **it == *set) {
@@ -297,7 +297,7 @@ impl CatalogCache {
         self.sets.borrow().get(number).cloned()
     }
 
-    /// Where the text goes that a plan made for a schema.
+    /// The destination for SQL that a plan produced for this replica set and schema.
     pub fn home(&self, set: usize, schema: &str) -> Result<Target, RouterError> {
         let homes = self.homes.borrow();
         Ok(Target {
@@ -306,7 +306,7 @@ impl CatalogCache {
         })
     }
 
-    /// Appends the text for one shard, if such a text was planned before. It allocates nothing.
+    /// If a cached plan matches `sql`, appends the SQL for its shard and returns the target. Does not allocate.
     pub fn known_text(
         &self,
         catalog: &StatementCatalog,
@@ -337,7 +337,7 @@ impl CatalogCache {
         Some(known.targets[index].clone())
     }
 
-    /// Keeps a plan for texts with other values, if it holds for them.
+    /// Caches a plan for statements that differ only in their literals, if it is valid for them.
     pub fn keep(
         &self,
         catalog: &StatementCatalog,
@@ -374,7 +374,7 @@ impl CatalogCache {
         known.insert(skeleton.key.clone().into(), template);
     }
 
-    /// Those that are kept for such a text; `learnt` are kept first.
+    /// The cached column definitions for such a statement. `learnt`, if given, is stored first.
     pub fn origins(
         &self,
         catalog: &StatementCatalog,
@@ -393,7 +393,7 @@ impl CatalogCache {
         all.get(&skeleton.key[..]).cloned()
     }
 
-    /// Where a shard is.
+    /// The replica set and schema of a shard.
     pub fn target(&self, shard: &Shard) -> Result<Target, RouterError> {
         Ok(Target {
             replica_set: self.set(shard.set).ok_or(RouterError::NoKeyspace)?,
@@ -401,7 +401,7 @@ impl CatalogCache {
         })
     }
 
-    /// Keeps what a server said of a table, for as long as the keyspace is as it was when that was asked.
+    /// Caches a table's columns, for as long as the keyspace is unchanged since they were requested.
     pub fn learn_columns(
         &self,
         catalog: &mut StatementCatalog,
@@ -435,7 +435,7 @@ impl CatalogCache {
         self.learn_table(catalog, keyspace, table, |known| known.details = details);
     }
 
-    /// Somebody has changed it.
+    /// Drops the cached metadata of a keyspace after a change.
     pub fn forget(&self, keyspace: &str) {
         self.known.borrow_mut().remove(keyspace);
     }
@@ -479,9 +479,9 @@ impl CatalogCache {
 pub struct StatementCatalog {
     own: Option<Rc<CachedKeyspace>>,
     named: Vec<Rc<CachedKeyspace>>,
-    /// Those in which reference tables have their sources, and lookups their tables.
+    /// The keyspaces that hold the sources of reference tables, and lookup tables.
     sources: Vec<Rc<CachedKeyspace>>,
-    /// What it learns of tables may depend on its session, and is kept for no other statement.
+    /// The table metadata read for this statement may depend on the session, so it is not cached.
     pub is_private: bool,
     pub has_usual_precision: bool,
     pub has_snapshot: bool,
@@ -494,17 +494,17 @@ pub struct StatementCatalog {
     pub locks_sources: bool,
     pub has_safe_updates: bool,
     pub is_inner_query: bool,
-    /// Replica sets that a query of several shards does without.
+    /// The replica sets that a scatter query skips.
     pub left_out: Vec<usize>,
-    /// The shards of its own keyspace that the session's database names.
+    /// The shards that the session has selected through its database name.
     pub chosen: Option<Range<usize>>,
     pub shipped_bytes_max: usize,
-    /// What its plan holds of the router's memory.
+    /// The plan's share of the router's memory budget.
     pub memory: Option<RefCell<crate::net::memory::Share>>,
     sequences: Rc<Counters>,
     /// The sequences that were raised for this statement, and above which ids.
     pub raised: Vec<(Sequence, u64)>,
-    /// The plan is only shown, so no sequence is raised for it.
+    /// The plan is only explained, so no sequence is raised for it.
     pub is_explained: bool,
     pub id_spacing: IdSpacing,
     pub is_strict: bool,
@@ -515,8 +515,8 @@ pub struct StatementCatalog {
 }
 
 impl CachedKeyspace {
-    /// What need not be read again: that an unlisted table has no rows outside the first shard. Only a new vschema would put any there,
-    /// and reading it again would take all replica sets.
+    /// The metadata that does not expire: that an unlisted table has rows only in the first shard. Only a new vschema
+    /// could change that, and checking again would query all replica sets.
     fn lasting_tables(&self) -> BTreeMap<Vec<u8>, Table> {
         let is_unlisted = |name: &[u8]| {
             self.vschema
@@ -539,7 +539,7 @@ impl CachedKeyspace {
         lasting.collect()
     }
 
-    /// Whether all that a cached plan relies on was read lately.
+    /// Whether all table metadata that a cached plan relies on has been read recently.
     fn is_checked(&self, template: &Template) -> bool {
         let table = self.tables.get(template.table());
         table
@@ -565,7 +565,7 @@ impl ReadSo {
     }
 }
 
-/// Whether its primary takes statements.
+/// Whether the target's replica set has a primary that accepts statements.
 #[must_use]
 pub fn is_open(snapshot: &RoutingSnapshot, target: &Target) -> bool {
     let set = snapshot.replica_set(&target.replica_set);

@@ -33,20 +33,20 @@ use super::backend::{Failure, Worker};
 use super::error::RouterError;
 pub use crate::elsewhere::Checks;
 
-/// Until this router has heard of a change. Later statements may find it unchanged for a moment longer.
+/// How long to wait for this router to receive a change. After that, statements may briefly see the old state.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(2);
 
 fn refusal(reason: String) -> Failure {
     Refusal::Definition(reason).into()
 }
 
-/// None: it has mistakes, which the coordinator names.
+/// Compiles a vschema. `None` if it has errors, which the coordinator reports.
 fn compile(vschema: &str) -> Option<CompiledKeyspace> {
     Keyspace::parse(vschema).ok()?.document.compile().ok()
 }
 
 impl Inspector<'_> {
-    /// Returns the facts of those of the statement's tables that the vschema names.
+    /// Checks a DDL statement. Returns the facts about those of its tables that are in the vschema.
     pub async fn check_statement(
         &self,
         changes: &Changes,
@@ -143,8 +143,8 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// For DDL that agents run in each shard, without a router. Returns the ALTER VSCHEMA statements that have to come first.
-    /// `renamed` collects the tables whose entries are copied.
+    /// Checks DDL that agents run in each shard, without a router. Returns the ALTER VSCHEMA statements that must run
+    /// first. `renamed` collects the tables whose entries are copied.
     async fn check_schema_change(
         &self,
         sql: &str,
@@ -199,7 +199,7 @@ impl Inspector<'_> {
     }
 }
 
-/// The leader checks the whole vschema, which may have thousands of tables.
+/// The timeout for ALTER VSCHEMA. The leader checks the whole vschema, which may have thousands of tables.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Has the leading coordinator run an ALTER VSCHEMA, and waits until this router knows of it.
@@ -239,12 +239,12 @@ pub async fn send_change(
             "the leading coordinator runs an older version: upgrade it".to_owned(),
         ));
     }
-    // It is changed, whether this router has heard of it or not.
+    // The change has succeeded, even if this wait times out.
     await_routing(worker, |it| vschema(it) != before).await;
     Ok(())
 }
 
-/// After DDL: has all threads of all routers read the definitions of tables again. A router that misses this does so within seconds.
+/// Tells all routers to reload table definitions after DDL. One that misses this reloads within seconds anyway.
 pub async fn announce_ddl(shared: &Shared) {
     shared.ddl_count.fetch_add(1, Ordering::Release);
     let question = SessionQuestion {
@@ -258,7 +258,7 @@ pub async fn announce_ddl(shared: &Shared) {
     }
 }
 
-/// Returns whether the routing has become as wanted in time.
+/// Waits for a routing snapshot that satisfies `is_wanted`. Returns false on timeout.
 async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> bool) -> bool {
     let mut news = worker.topology.subscribe();
     let heard =
@@ -266,7 +266,7 @@ async fn await_routing(worker: &Worker, is_wanted: impl Fn(&RoutingSnapshot) -> 
     timeout(NEWS_TIME_MAX, heard).await.is_ok()
 }
 
-/// Answers the leading coordinator, which limits how many of its checks are under way.
+/// Runs the definition checks that the leading coordinator requests. The leader limits their concurrency.
 pub async fn serve(worker: Rc<Worker>, shared: Arc<Shared>, mut checks: Checks) {
     while let Some((check, answer)) = checks.recv().await {
         let (worker, shared) = (Rc::clone(&worker), Arc::clone(&shared));

@@ -9,12 +9,12 @@ use tokio::{
 };
 use vt_proto::wire::{DefinitionCheck, SessionAnswers, SessionQuestion, Verdict};
 
-/// Questions of this router's clients that wait for the line. A leader takes eight at a time.
+/// The capacity of the queue of requests for the coordinator stream. The leader handles eight at a time.
 const QUESTIONS_MAX: usize = 16;
-/// A leader waits for a second for the others.
+/// Longer than the one second that the leader waits for the other routers.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(1_500);
 
-/// Why nobody was asked, or nobody's answer came.
+/// Why a request to the other routers was not sent, or not answered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unasked {
     #[error("the coordinators have no leader, or it cannot be reached")]
@@ -25,28 +25,28 @@ pub enum Unasked {
     Refused(String),
 }
 
-/// Asks all other routers.
+/// Sends requests to all other routers, through the leading coordinator.
 #[derive(Clone, Debug)]
 pub struct Elsewhere {
     questions: mpsc::Sender<Question>,
     is_connected: watch::Receiver<bool>,
 }
 
-/// A question, and who waits for what the others say.
+/// A request, with the channel for the other routers' answers.
 #[derive(Debug)]
 pub struct Question {
     pub question: SessionQuestion,
     pub answers: oneshot::Sender<SessionAnswers>,
 }
 
-/// The line's end of [`Elsewhere`].
+/// The receiving end of [`Elsewhere`], read by the agent's coordinator stream.
 #[derive(Debug)]
 pub struct Questions {
     pub questions: mpsc::Receiver<Question>,
     pub is_connected: watch::Sender<bool>,
 }
 
-/// Who asks, and what the line takes the questions from.
+/// Creates both ends of the request queue.
 #[must_use]
 pub fn asking() -> (Elsewhere, Questions) {
     let (asked, questions) = mpsc::channel(QUESTIONS_MAX);
@@ -63,7 +63,7 @@ pub fn asking() -> (Elsewhere, Questions) {
 }
 
 impl Elsewhere {
-    /// What all other routers that are connected say. `id` is set on the way.
+    /// Asks all other connected routers and returns their answers. The question's `id` is filled in later.
     pub async fn ask(&self, question: SessionQuestion) -> Result<SessionAnswers, Unasked> {
         self.ask_within(question, ANSWER_TIME_MAX).await
     }
@@ -86,7 +86,7 @@ impl Elsewhere {
                 refused: Some(why), ..
             })) => Err(Unasked::Refused(why)),
             Ok(Ok(answers)) => Ok(answers),
-            // The line ended meanwhile.
+            // The stream to the coordinator has closed meanwhile.
             Ok(Err(_)) => Err(Unasked::NoLeader),
             Err(_) => Err(Unasked::Late),
         }
@@ -107,7 +107,7 @@ pub fn checking() -> (Checker, Checks) {
 }
 
 impl Checker {
-    /// None: the router is too busy, or has stopped.
+    /// Runs a check in the router. `None` if the router is too busy or has stopped.
     pub async fn check(self, check: DefinitionCheck) -> Option<Verdict> {
         let (verdict, answered) = oneshot::channel();
         self.0.try_send((check, verdict)).ok()?;

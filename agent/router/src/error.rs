@@ -9,33 +9,33 @@ use vt_wire::error_code::{self, ErrorCode, NET_PACKET_TOO_LARGE, USER_LIMIT_REAC
 use vt_wire::packet::{FrameError, put_packet};
 use vt_wire::response::ErrPacket;
 
-/// A statement was sent and the connection broke before its answer: it may have run or not.
+/// The connection broke after the statement was sent, so it may or may not have run.
 pub const OUTCOME_UNKNOWN: ErrorCode = 9001;
-/// The transaction was cut; nothing of it remains.
+/// The transaction was lost with its connection, and is rolled back.
 pub const TRANSACTION_LOST: ErrorCode = 9002;
-/// User variables, temporary tables or locks went with their connection.
+/// User variables, temporary tables or locks were lost with their connection.
 pub const SESSION_STATE_LOST: ErrorCode = 9003;
-/// No primary took statements within the time that they may be held.
+/// No primary became available within the hold time limit.
 pub const NO_PRIMARY: ErrorCode = 9004;
-/// So many statements are held already that no more may be.
+/// The limit on held statements has been reached.
 pub const HOLD_FULL: ErrorCode = 9005;
 /// No connection to the server became free in time.
 pub const POOL_EXHAUSTED: ErrorCode = 9006;
-/// No replica of the wanted kind is fit to answer.
+/// No replica of the requested kind is usable.
 pub const NO_REPLICA: ErrorCode = 9007;
-/// The server refuses the router.
+/// The server refuses the router's connection.
 pub const BACKEND_REFUSED: ErrorCode = 9008;
-/// What the statement asks about the one before it is not known any more.
+/// The warnings or row counts of the previous statement are no longer available.
 pub const DIAGNOSTICS_LOST: ErrorCode = 9009;
 /// The statement names keyspaces of several replica sets.
 pub const SEVERAL_REPLICA_SETS: ErrorCode = 9010;
-/// The commands of all clients take what the router may use for them.
+/// The router's memory budget for client commands is used up.
 pub const MEMORY_EXHAUSTED: ErrorCode = 9013;
-/// The transaction was open for longer than the router allows; nothing of it remains.
+/// The transaction exceeded the router's time limit, and was rolled back.
 pub const TRANSACTION_TOO_LONG: ErrorCode = 9012;
-/// A transaction over several replica sets is committed at some of them and not at others.
+/// A transaction over several replica sets was committed on only some of them.
 pub const PARTLY_COMMITTED: ErrorCode = 9014;
-/// The replica has not applied what the session wrote, and the primary may not run the statement in its place.
+/// The replica has not applied the session's writes, and the statement may not run on the primary instead.
 pub const REPLICA_BEHIND: ErrorCode = 9011;
 /// MySQL's ER_DB_CREATE_EXISTS.
 const DATABASE_EXISTS: ErrorCode = 1007;
@@ -44,7 +44,7 @@ const STREAM_FAILED: ErrorCode = 1236;
 
 /// MySQL's ER_TABLE_DEF_CHANGED, after which applications retry.
 const TABLE_DEFINITION_CHANGED: ErrorCode = 1412;
-/// Applications repeat a transaction that gets it.
+/// MySQL's ER_LOCK_DEADLOCK, after which applications retry the transaction.
 const DEADLOCK: ErrorCode = 1213;
 
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
@@ -127,7 +127,7 @@ pub enum RouterError {
         "vitrail: user '{0}' has the name of an internal account, so servers cannot enforce its rights; create a user with another name: vtctl user create"
     )]
     UserReserved(String),
-    /// As it came, though the router's own command caused it, which the statement needs.
+    /// A server's error, passed on unchanged, from a command that the router sent for the client's statement.
     #[error("{message}")]
     OfServer {
         code: ErrorCode,
@@ -414,7 +414,7 @@ pub enum CommitError {
     ReservedFormat,
     #[error("vitrail: cannot read this XID; write it as 'gtrid', 'bqual' and an integer format id")]
     UnreadableXid,
-    /// The same as for an XID that nobody uses.
+    /// The same error as MySQL returns for an unknown XID.
     #[error("XAER_NOTA: Unknown XID")]
     UnknownXid,
     #[error(
@@ -533,7 +533,7 @@ impl RouterError {
     #[must_use]
     pub fn sql_state(&self) -> [u8; 5] {
         match self {
-            // Frameworks repeat a transaction that fails with this state.
+            // Frameworks retry a transaction that fails with SQLSTATE 40001.
             Self::TransactionLost { .. }
             | Self::Deadlock
             | Self::Commit(CommitError::RolledBack(_))

@@ -64,7 +64,7 @@ use super::transaction::Transaction;
 
 const UNKNOWN_COLUMN: u16 = 1054;
 const DUPLICATE_ENTRY: u16 = 1062;
-/// The last run of an upsert also locks the keys that it does not find, so nobody can overtake it.
+/// The most retries of an upsert. The last one also locks missing keys, so no other session can insert them first.
 const UPSERT_REPEATS_MAX: u8 = 2;
 
 /// The parts of a session that running a statement needs.
@@ -82,42 +82,42 @@ pub struct Executor<'a> {
 pub struct Context {
     /// The names of shards' schemas, which the client must not see in answers.
     pub names: Option<Rc<Names>>,
-    /// The definitions of the columns that the statement answers with.
+    /// The original column definitions for the statement's result.
     pub origins: Option<Origins>,
-    /// While a query of `information_schema` about another keyspace runs: where it goes, or why it is refused.
+    /// Set while an `information_schema` query about another keyspace runs: its target, or why it is refused.
     pub detour: Option<Box<Result<Target, RouterError>>>,
     limits: Option<Box<Limits>>,
     /// Set while VEXPLAIN QUERIES runs.
     steps: Option<Box<vexplain::SentStatements>>,
     /// The client's statement neither writes nor locks rows.
     only_reads: bool,
-    /// Its rows come with their ids; see [`Request::keeps_insert_id`].
+    /// The inserted rows have explicit ids; see [`Request::keeps_insert_id`].
     pub keeps_insert_id: bool,
-    /// Its stored functions leave nothing on a connection.
+    /// The statement's stored functions were checked, and leave no state on a connection.
     has_checked_functions: bool,
-    /// How often it may still be run again because another session has overtaken it, and whether its plans allow for that.
+    /// The retries left for an upsert that loses a race with another session, and whether its plan can lose one.
     upsert_repeats: u8,
     may_be_overtaken: bool,
-    /// For the statements that its steps consist of.
+    /// The generated ids, for use by the statements that the write's steps run.
     new_ids: Option<Rc<NewIds>>,
-    /// LOCK TABLES has run, so UNLOCK TABLES commits.
+    /// Whether LOCK TABLES has run, so that UNLOCK TABLES must commit.
     has_dump_locks: bool,
-    /// What the statement's plan asks, and the rows that it has fetched from one server for another.
+    /// The queries that planning has sent, and the rows fetched from one server for another.
     pub scatter: Option<Box<Scatter>>,
     pub rows_shipped: u64,
-    /// Of the last statement, if no single server knows them.
+    /// The last statement's row counts and warnings, if no single server has them.
     pub diagnostics: Option<Box<Diagnostics>>,
 }
 
 /// What is left for the session to do after [`Executor::run_sharded`].
 pub enum Reply {
-    /// Nothing has run: one server answers this statement, as in an unsharded keyspace.
+    /// Nothing has run yet: forward this statement to one server, as in an unsharded keyspace.
     Forward(ServerStatement),
-    /// The whole answer.
+    /// The complete response, to send as it is.
     Packets(Vec<u8>),
-    /// The OK packet has this sequence id.
+    /// Send an OK packet with these counts and this sequence id.
     Changed(Changes, u8),
-    /// The rows are sent. The packet that ends them has this sequence id.
+    /// The rows have been sent. End them with a packet that has this sequence id.
     EndOfRows(Diagnostics, u8),
 }
 
@@ -130,14 +130,14 @@ impl Context {
         (self.scatter, self.rows_shipped) = (None, 0);
     }
 
-    /// A call of a stored function would keep the session at its connection.
+    /// Clears the stored function trait for checked functions, since it would pin the session to its connection.
     fn spare_connection(&self, request: &mut Request) {
         if self.has_checked_functions {
             request.traits = request.traits.without(Traits::STORED_FUNCTION);
         }
     }
 
-    /// Keeps them for the next statement, with the keyspace's name in place of a shard's.
+    /// Stores diagnostics for the next statement, with shard schema names replaced by the keyspace name.
     pub fn keep_diagnostics(&mut self, mut diagnostics: Diagnostics) {
         if let Some(names) = &self.names {
             for field in diagnostics.conditions.iter_mut().flatten().flatten() {
@@ -151,7 +151,7 @@ impl Context {
 }
 
 impl Executor<'_> {
-    /// Runs a request on one server, and counts it.
+    /// Runs a request on one server, and records it in the metrics.
     pub async fn run(
         &mut self,
         request: &mut Request,
@@ -169,11 +169,11 @@ impl Executor<'_> {
         result
     }
 
-    /// Before each request. Returns when it began.
+    /// Counts a request and applies the statement's context to it. Returns its start time.
     fn admit(&mut self, request: &mut Request, kind: QueryKind) -> Result<Instant, RouterError> {
         self.worker.metrics.count_query(kind);
         if let Some(target) = self.context.detour.as_deref() {
-            // With a target, the query also runs beside a transaction that is open at another replica set.
+            // With a target, the query can run even while a transaction is open on another replica set.
             request.target.get_or_insert(target.clone()?);
             request.is_detour = true;
         }
@@ -183,7 +183,7 @@ impl Executor<'_> {
         Ok(Instant::now())
     }
 
-    /// Plans and runs a statement that concerns a sharded keyspace. `is_binary`: it is a prepared one. Its answer begins with `sequence`.
+    /// Plans and runs a sharded statement. `is_binary`: it is prepared. The response starts at `sequence`.
     pub async fn run_sharded(
         &mut self,
         mut catalog: StatementCatalog,
@@ -194,7 +194,7 @@ impl Executor<'_> {
         self.context.names = catalog.names();
         self.context.only_reads = analysis.is_read_only;
         let mut may_repeat = analysis.is_read_only;
-        // A file is read only once, and a variable would be assigned twice.
+        // These cannot be retried: a file can be read only once, and a variable would be assigned twice.
         let runs_once = matches!(analysis.first.kind, Kind::LoadData { .. })
             || analysis.traits.contains(Traits::ASSIGNS_USER_VARIABLE);
         self.context.upsert_repeats = if runs_once { 0 } else { UPSERT_REPEATS_MAX };
@@ -202,7 +202,7 @@ impl Executor<'_> {
             let reply = self
                 .plan_and_run(&mut catalog, (sql, analysis), is_binary, sequence)
                 .await;
-            // A write has ended its transaction by now. That of a query has nothing to commit.
+            // A write has already ended its transaction, and a query's transaction has nothing to commit.
             let was_implicit = self.close_snapshot().await;
             self.context.new_ids = None;
             if std::mem::take(&mut self.context.may_be_overtaken)
@@ -219,12 +219,12 @@ impl Executor<'_> {
                 }
                 _ => false,
             };
-            // Like any read with autocommit, it waits for the next primary.
+            // Like any autocommit read, a query that lost its primary is retried once, on the next primary.
             if !(was_implicit && is_lost && std::mem::take(&mut may_repeat)) {
                 self.context.upsert_repeats = 0;
                 return reply;
             }
-            // Its timer has ended with the transaction.
+            // The statement's timer ended with the transaction, so the retry needs a new one.
             self.context.limits = None;
         }
     }
@@ -323,7 +323,7 @@ impl Executor<'_> {
         if let Some(reply) = Box::pin(tried).await? {
             return Ok(reply);
         }
-        // Where a query that is split has no LIMIT, each server applies `sql_select_limit` to its own rows alone.
+        // Without a LIMIT, each server applies `sql_select_limit` only to its own rows, so limit the total here.
         let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
             true => sender.executor.state.select_limit(),
             false => u64::MAX,
@@ -342,7 +342,7 @@ impl Executor<'_> {
         if let Some(reply) = sender.send_rows((parts, order), rows_max).await? {
             return Ok(reply);
         }
-        // The planner merges no inner query, so this happens only once.
+        // The planner never merges an inner query, so this recurses only once.
         catalog.is_inner_query = true;
         Box::pin(self.plan_and_run(catalog, (sql, analysis), is_binary, sequence)).await
     }

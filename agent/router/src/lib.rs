@@ -74,24 +74,24 @@ use self::state::variables::Defaults;
 use self::topology::Topology;
 use self::users::{Directory, User};
 
-/// Clients of one router, unless configured. Each costs a few kilobytes while idle.
+/// The default limit on a router's client connections. Each uses a few kilobytes while idle.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 10_000;
-/// As long as a server waits (its `net_write_timeout`).
+/// The same as MySQL's default `net_write_timeout`.
 pub const CLIENT_WRITE_TIME_MAX_DEFAULT: Duration = Duration::from_secs(60);
-/// Longest command of a client, unless configured: the server's default `max_allowed_packet`.
+/// The default size limit for a client's command: the same as MySQL's default `max_allowed_packet`.
 pub const PACKET_LENGTH_MAX_DEFAULT: usize = 64 << 20;
-/// All commands under way and all that is kept of them, unless configured.
+/// The default memory budget for all commands in progress and the data kept from them.
 pub const MEMORY_MAX_DEFAULT: usize = 1 << 30;
-/// The rows of one statement on their way between replica sets, unless configured.
+/// The default size limit for the rows that one statement transfers between replica sets.
 pub const SHIPPED_BYTES_MAX_DEFAULT: usize = 48 << 20;
-/// Version that clients are told, unless configured.
+/// The default server version that is reported to clients.
 pub const SERVER_VERSION_DEFAULT: &str = "8.4.0-vitrail";
-/// The planner calls itself for each level of a statement, up to its limits on nesting. Only the pages that are used take memory.
+/// The stack size of a thread. The planner recurses up to its nesting limits. Only used pages take memory.
 const STACK_BYTES: usize = 32 << 20;
-/// How often a drain looks whether all sessions have ended, besides being told.
+/// How often a drain polls whether all sessions have ended, in addition to being notified.
 const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 
-/// What a router is made of.
+/// The configuration of a router.
 #[derive(Clone)]
 pub struct Config {
     pub listen: SocketAddr,
@@ -99,7 +99,7 @@ pub struct Config {
     pub threads: usize,
     pub server_version: String,
     pub users: Vec<User>,
-    /// The account by which the router enters servers.
+    /// The account with which the router logs in to servers.
     pub backend: Credentials,
     pub server_tls: ServerTls,
     /// `None`: no TLS is offered.
@@ -108,17 +108,17 @@ pub struct Config {
     pub is_tls_required: bool,
     pub connections_max: usize,
     pub packet_length_max: usize,
-    /// Bytes that the commands of all clients may take while they are under way, with prepared statements.
+    /// The memory budget, in bytes, for all clients' commands in progress and their prepared statements.
     pub memory_max: usize,
-    /// Bytes that the rows of one statement may take on their way between replica sets.
+    /// The most bytes of rows that one statement may transfer between replica sets.
     pub shipped_bytes_max: usize,
     pub pool: PoolLimits,
     pub hold: HoldLimits,
-    /// Where this router is: replicas of the same cell are asked first.
+    /// This router's cell. Replicas in the same cell are preferred.
     pub cell: Option<CellName>,
-    /// Replicas that lag more do not answer; `None`: no limit.
+    /// Replicas that lag more than this get no reads. `None` means no limit.
     pub replica_lag_ms_max: Option<u64>,
-    /// Statements that take longer are ended; `None`: no limit.
+    /// Statements that run longer than this are killed. `None` means no limit.
     pub statement_time_max: Option<Duration>,
     /// Statements that need all shards of a table are refused, unless they say ALLOW_SCATTER.
     pub no_scatter: bool,
@@ -126,23 +126,23 @@ pub struct Config {
     pub keyspaces_by_sql: Option<ReplicaSetName>,
     /// Transactions that are open for longer are rolled back between two statements; `None`: no limit.
     pub transaction_time_max: Option<Duration>,
-    /// A client that takes nothing of its answer for so long loses its connection, and the server its statement.
+    /// A client that reads none of its response for this long is disconnected, and its statement is killed.
     pub client_write_time_max: Duration,
-    /// How long a read waits on a replica for what its session wrote, before the primary answers it; zero: it does not.
+    /// How long a read waits for a replica to apply the session's writes before it goes to the primary. Zero: no check.
     pub read_wait: Duration,
-    /// Statements that take so long get a line in the log; `None`: none do.
+    /// Statements that take at least this long are logged. `None` disables that.
     pub slow_statement: Option<Duration>,
-    /// One of so many statements gets a line in the log; `None`: none does.
+    /// Logs one in every N statements. `None` disables that.
     pub log_one_of: Option<NonZeroU32>,
     /// `None`: there is no audit log.
     pub audit: Option<AuditSettings>,
     /// The load balancers, whose connections begin with a PROXY header.
     pub proxies: Vec<Network>,
-    /// Which statements get a span; `None`: none does.
+    /// Which statements get a tracing span. `None` disables tracing.
     pub tracing: Option<Tracing>,
-    /// How the sessions of other routers are reached; `None`: there are none.
+    /// The channel to other routers and their sessions. `None` if there are no others.
     pub elsewhere: Option<Elsewhere>,
-    /// Where streams get what the servers have purged; `None`: this host has no tablet, and so knows no store.
+    /// The archive from which streams read purged binary logs. `None` on a host without a tablet, which has no store.
     pub archives: Option<Arc<dyn Archives>>,
 }
 
@@ -184,11 +184,11 @@ impl Config {
     }
 }
 
-/// A router on its way out.
+/// The stages of a router's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Serving,
-    /// Sessions end as soon as nothing of theirs is open.
+    /// Each session ends as soon as it has nothing open, such as a transaction.
     Draining,
     /// Sessions end now.
     Stopped,
@@ -222,7 +222,7 @@ pub(crate) struct Shared {
     phase: watch::Sender<Phase>,
     connections: AtomicUsize,
     processlist: Arc<Processlist>,
-    /// Counts DDL in sharded keyspaces. Threads drop what they know of tables when it changes.
+    /// Counts DDL in sharded keyspaces. Threads drop their cached table metadata when it changes.
     ddl_count: Arc<AtomicU64>,
     elsewhere: Option<Elsewhere>,
     archives: Option<Arc<dyn Archives>>,
@@ -238,7 +238,7 @@ pub(crate) struct Shared {
 pub struct Router;
 
 impl Router {
-    /// Opens the port and serves it in threads of its own. Fails if the port cannot be had.
+    /// Opens the port and serves it on new threads. Fails if the port cannot be bound.
     pub fn start(
         config: Config,
         topology: Topology,
@@ -328,7 +328,7 @@ impl Router {
     }
 }
 
-/// Numbers of sessions begin anywhere, so that those of two routers hardly ever meet: KILL knows them by nothing else.
+/// A random first session id, so that two routers' ids rarely collide. KILL identifies sessions only by id.
 fn first_session() -> u64 {
     rand::random_range(1..u64::from(u32::MAX))
 }
@@ -342,7 +342,7 @@ pub struct RouterHandle {
 }
 
 impl RouterHandle {
-    /// Where it listens.
+    /// The address that the router listens on.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.local_address
@@ -354,7 +354,7 @@ impl RouterHandle {
         self.shared.connections.load(Ordering::Relaxed)
     }
 
-    /// What it says to questions of other routers.
+    /// Returns the function that answers other routers' requests.
     pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
         let ddl_count = Arc::clone(&self.shared.ddl_count);
@@ -366,13 +366,13 @@ impl RouterHandle {
         }
     }
 
-    /// What checks definitions for the leading coordinator.
+    /// The handle that checks definitions for the leading coordinator.
     #[must_use]
     pub fn checker(&self) -> Checker {
         self.checker.clone()
     }
 
-    /// What tells the leading coordinator about its work.
+    /// The handle that reports this router's activity to the leading coordinator.
     #[must_use]
     pub fn watcher(&self) -> observe::activity::Watcher {
         observe::activity::Watcher::new(Arc::clone(&self.shared))
@@ -383,7 +383,7 @@ impl RouterHandle {
         self.shared.pulses.clone()
     }
 
-    /// Puts other users in force, for connections that come from now on.
+    /// Replaces the users. This applies to new connections.
     pub fn set_users(&self, users: Vec<User>) {
         self.shared.directory.replace(users);
     }
@@ -393,8 +393,7 @@ impl RouterHandle {
         self.shared.processlist.wake_all();
     }
 
-    /// Accepts nobody any more, lets sessions finish their transactions, and stops all that are left
-    /// at the deadline.
+    /// Stops accepting connections, lets sessions finish their transactions, and ends those left at the deadline.
     pub async fn drain(mut self, deadline: Duration) {
         self.enter(Phase::Draining);
         let until = tokio::time::Instant::now() + deadline;

@@ -29,14 +29,14 @@ use super::observe::statement_log::StatementLog;
 use super::pool::{Pool, PoolLimits};
 use super::session::{End, Session};
 
-/// Connections that wait to be accepted: a burst of an application that starts.
+/// The listen backlog, sized for the burst of connections from an application that starts.
 const BACKLOG: i32 = 1024;
-/// An idle client that is gone without a word is noticed after this and a few probes.
+/// TCP keepalive: an idle client that has vanished is detected after this time and a few probes.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
-/// Pause after a failed accept (out of file descriptors): sessions that end make room meanwhile.
+/// The pause after a failed accept (out of file descriptors), during which ending sessions may free some.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// For each thread and server: the connections for sequences and for checks of tables.
+/// The size of the side pool for sequences and table checks, per thread and server.
 const SIDE_CONNECTIONS_MAX: usize = 4;
 
 /// Opens `count` listeners on one address, between which the kernel spreads connections.
@@ -82,7 +82,7 @@ pub fn run(
         }
     }
     let result = local.block_on(&runtime, serve(listener, shared, checks));
-    // Sessions that are still there are dropped with the set; their clients see the end of the stream.
+    // Dropping the `LocalSet` drops the remaining sessions, which closes their clients' connections.
     drop(local);
     result
 }
@@ -190,7 +190,7 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
     let is_too_many = shared.connections.load(Ordering::Relaxed) > shared.connections_max;
     let (worker, shared) = (Rc::clone(worker), Arc::clone(shared));
     tokio::task::spawn_local(async move {
-        // In boxes, so that the task keeps no room for what is over once the session runs.
+        // Boxed, so that the task does not keep memory for the setup while the session runs.
         let opened = Box::pin(open(worker, shared, (stream, peer), is_too_many)).await;
         let Some((served, peer)) = opened else {
             return;
@@ -208,7 +208,7 @@ fn accept(worker: &Rc<Worker>, shared: &Arc<Shared>, stream: TcpStream, peer: So
     });
 }
 
-/// The session of a new connection, and its client's address. None: a load balancer has closed it without a word.
+/// Creates the session for a new connection, with its client's address. `None` if a load balancer just closed it.
 async fn open(
     worker: Rc<Worker>,
     shared: Arc<Shared>,
@@ -239,7 +239,7 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME))
 }
 
-/// Counts an open connection for as long as it lives.
+/// A guard that counts one open connection until it is dropped.
 struct Count {
     shared: Arc<Shared>,
 }

@@ -37,7 +37,7 @@ use crate::state::State;
 use crate::state::variables::{self, Mode, Variable, Variables};
 use crate::transaction::mode_in_force;
 
-/// What the router answers itself, with what it needs of the text.
+/// A statement that the router answers itself, with the arguments taken from its text.
 pub enum LocalStatement {
     Use,
     ChangeKeyspace,
@@ -84,7 +84,7 @@ impl LocalStatement {
     ) -> Result<LocalReply, RouterError> {
         let (worker, shared, state) = (executor.worker, executor.shared, &mut *executor.state);
         let (span, text) = (analysis.first.span, analysis.first.span.of(sql));
-        // A server calls a column as it was typed.
+        // MySQL names a result column after the expression as it was typed.
         let title = text.rsplit(u8::is_ascii_whitespace).next();
         let title = title.unwrap_or_default();
         worker.metrics.count_query(QueryKind::local);
@@ -99,7 +99,7 @@ impl LocalStatement {
             }
             Self::Set => {
                 state.common.variables = set_variables(analysis, sql, state)?;
-                // Another replica may be fit now.
+                // The new settings may make another replica eligible.
                 state.forget_places();
                 LocalReply::Done
             }
@@ -134,7 +134,7 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
     if let vt_sql::Kind::Set(assignments) = &analysis.first.kind {
         variables.set(assignments, sql)?;
     }
-    // These two promise something of the whole transaction.
+    // The modes other than `Multi` guarantee something about the whole transaction, so they cannot change within one.
     let promise = |it: &Variables| {
         it.transaction_mode
             .filter(|it| *it != Mode::Several(TransactionMode::Multi))
@@ -147,7 +147,7 @@ fn set_variables(analysis: &Analysis, sql: &[u8], state: &State) -> Result<Varia
 
 fn named_database(statement: &Statement, sql: &[u8]) -> Vec<u8> {
     match &statement.kind {
-        // `USE shop:-80` is one name, and a statement behind a forgotten `;` must not vanish.
+        // `USE shop:-80` is one name, and a statement after a forgotten `;` must not be silently dropped.
         vt_sql::Kind::Use { database: name } if name.end < statement.span.end => {
             sql[name.start..statement.span.end].to_vec()
         }
@@ -156,7 +156,7 @@ fn named_database(statement: &Statement, sql: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The number of the server's connection would mean nothing to the client.
+/// Whether this is `SELECT CONNECTION_ID()`. The router answers it, since the server's id is useless to the client.
 fn is_connection_id(analysis: &Analysis, sql: &[u8]) -> bool {
     analysis.traits.contains(vt_sql::Traits::CONNECTION_ID)
         && analysis

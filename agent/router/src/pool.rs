@@ -31,25 +31,25 @@ use self::prepared::Contents;
 use self::shares::Shares;
 use super::observe::metrics::{Metrics, PoolState};
 
-/// Connections of one router thread to one server, unless configured.
+/// The default limit on connections from one router thread to one server.
 pub const CONNECTIONS_MAX_DEFAULT: usize = 64;
 /// How long a statement waits for a connection, unless configured.
 pub const WAIT_TIME_DEFAULT: Duration = Duration::from_secs(5);
 /// How long an unused connection is kept, unless configured: below any sensible wait_timeout.
 pub const IDLE_TIME_DEFAULT: Duration = Duration::from_secs(60);
-/// How long a connection is kept at all, unless configured: what servers keep for each grows with its age.
+/// The default maximum lifetime of a connection. A server's memory use per connection grows with its age.
 pub const LIFE_TIME_DEFAULT: Duration = Duration::from_secs(3600);
-/// Whoever would wait so many times as long as he may is refused at once: an estimate may err, but not by so much.
+/// A checkout fails at once if its estimated wait exceeds the limit by this factor, which allows for estimate errors.
 const HOPELESS_FACTOR: u32 = 2;
-/// How often idle connections are looked through.
+/// How often idle connections are checked for expiry.
 const SWEEP_PERIOD: Duration = Duration::from_secs(5);
 /// Long enough for another session's short statement to end.
 const BRIEF_WAIT: Duration = Duration::from_millis(20);
 
-/// Bounds of a pool.
+/// The limits of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolLimits {
-    /// For each thread of the router and each server.
+    /// The most connections per router thread and server.
     pub connections: usize,
     pub wait: Duration,
     pub idle: Duration,
@@ -67,15 +67,15 @@ impl Default for PoolLimits {
     }
 }
 
-/// Why no connection was lent.
+/// Why no connection could be checked out.
 #[derive(Debug)]
 pub enum CheckoutError {
     Connect(ConnectError),
-    /// All were in use for as long as one may wait.
+    /// All connections stayed in use for the whole wait time.
     Exhausted {
         size: usize,
     },
-    /// So many wait that it would take too long.
+    /// The queue is so long that waiting would exceed the time limit.
     Hopeless {
         size: usize,
         waiting: usize,
@@ -92,9 +92,9 @@ pub struct Pool {
     buckets: RefCell<BTreeMap<PoolKey, Rc<Bucket>>>,
     servers: RefCell<BTreeMap<Endpoint, Rc<Limit>>>,
     shares: RefCell<Shares>,
-    /// Connections that end what others run: apart, for those of the pool may all be in use.
+    /// The limit on connections for KILL. It is separate, because the pool's connections may all be in use.
     kills: Rc<Limit>,
-    /// What the sessions of the thread have prepared.
+    /// The statements that this thread's sessions have prepared.
     pub contents: RefCell<Contents>,
 }
 
@@ -115,7 +115,7 @@ impl Pool {
         })
     }
 
-    /// The bucket of a key; sessions keep it, so that a statement looks nothing up.
+    /// The bucket for a key. Sessions cache it, so that statements need no lookup.
     pub fn bucket(&self, key: &PoolKey) -> Rc<Bucket> {
         if let Some(bucket) = self.buckets.borrow().get(key) {
             return Rc::clone(bucket);
@@ -227,7 +227,7 @@ impl Pool {
         })
     }
 
-    /// Who begins to wait now waits until then at most; not at all, if that is in vain.
+    /// The deadline for a wait that starts now. Fails at once if the expected wait is far too long.
     fn may_wait_until(&self, limit: &Limit) -> Result<Instant, CheckoutError> {
         let now = Instant::now();
         let wait = self.limits.wait;
@@ -242,7 +242,7 @@ impl Pool {
         }
     }
 
-    /// Opens a connection in the background that a session will need soon. Where that fails, it asks for one when it does.
+    /// Opens a connection in the background that a session will need soon. If that fails, the session opens one later.
     pub fn open_ahead(
         self: &Rc<Self>,
         bucket: &Rc<Bucket>,
@@ -296,7 +296,7 @@ impl Pool {
     /// Takes a connection back if it can be used again, else closes it.
     pub fn put_back(&self, bucket: &Rc<Bucket>, mut connection: Connection) {
         let now = Instant::now();
-        // In the middle of a transaction it may have got a schema, which it cannot be without again, and its user other rights.
+        // During a transaction it may have gained a schema, which cannot be unset, or its user's rights changed.
         let is_fit = connection.schema.is_some() == bucket.key.has_schema
             && connection.has_rights_of(bucket.key.login.as_ref());
         if !is_fit || !connection.is_at_boundary() || connection.is_old(self.limits.life, now) {
@@ -318,14 +318,14 @@ impl Pool {
             .any(|bucket| bucket.take_oldest().is_some())
     }
 
-    /// The session ended, and these statements are of use to nobody else.
+    /// Handles the end of a session, and closes the prepared statements that only it used.
     pub fn forget_session(&self, session: u64, statements: &[u64]) {
         for bucket in self.buckets.borrow().values() {
             bucket.forget_session(session, statements);
         }
     }
 
-    /// Closes what has been idle too long, for ever. Runs in the background of the thread.
+    /// The thread's background loop that closes connections which are too old or have been idle too long.
     pub async fn sweep(self: Rc<Self>) {
         let mut ticks = tokio::time::interval(SWEEP_PERIOD);
         loop {
@@ -335,7 +335,7 @@ impl Pool {
             self.buckets.borrow_mut().retain(|_, bucket| {
                 stale.extend(bucket.take_stale(now, self.limits.idle));
                 stale.extend(bucket.take_old(now, self.limits.life));
-                // Sessions that hold the bucket would put connections where nobody looks for them.
+                // Keep a bucket that sessions still hold, or they would return connections to an unreachable one.
                 Rc::strong_count(bucket) > 1 || !bucket.is_empty()
             });
         }

@@ -23,7 +23,7 @@ use crate::users::Needs;
 pub struct Rewriter<'a> {
     pub worker: &'a Worker,
     pub state: &'a State,
-    /// Of the last statement, if no single server knows them.
+    /// The last statement's row counts and warnings, if no single server has them.
     pub diagnostics: Option<&'a Diagnostics>,
 }
 
@@ -39,7 +39,7 @@ impl Rewriter<'_> {
         Ok(analysis)
     }
 
-    /// False for nearly every statement.
+    /// A cheap check whether `restate` may rewrite the statement. False for nearly every statement.
     pub fn may_restate(&self, traits: Traits) -> bool {
         traits.intersects(Traits::IDENTITY | Traits::ASKS_BACK)
             || self.may_redirect()
@@ -50,7 +50,7 @@ impl Rewriter<'_> {
         self.worker.topology.has_rules() || self.state.common.database.is_none()
     }
 
-    /// The new text, if there is one; `analysis` is then that of the new text.
+    /// Rewrites the SQL for the servers, and updates `analysis` to match. `None` if nothing changes.
     pub fn restate(
         &self,
         sql: &[u8],
@@ -65,7 +65,7 @@ impl Rewriter<'_> {
         Ok(routed.or(filled))
     }
 
-    /// `counts`: also what it asks about the statement before it.
+    /// Fills in values that only the router knows, such as the user. With `counts`, also the last statement's counts.
     pub fn fill_facts(
         &self,
         sql: &[u8],
@@ -79,7 +79,7 @@ impl Rewriter<'_> {
         if diagnostics.is_none() && !analysis.traits.intersects(Traits::IDENTITY) {
             return Ok(None);
         }
-        // A server's own tables list its own connections and accounts.
+        // System tables list the server's own connections and accounts, which the router's values would not match.
         let is_system = |name: &str| {
             SYSTEM_SCHEMAS
                 .iter()
@@ -114,7 +114,7 @@ impl Rewriter<'_> {
         ready.suspect(sql, options, own, named)
     }
 
-    /// The keyspace of a definition that names none, in a session without a database.
+    /// The keyspace for DDL that names none, in a session without a database.
     pub fn home_of(&self, analysis: &Analysis, sql: &[u8]) -> Option<String> {
         let first = &analysis.first;
         if first.kind != Kind::Ddl || first.rest.is_some() || !analysis.schemas.is_empty() {
@@ -125,7 +125,7 @@ impl Rewriter<'_> {
         ready.rules.home(table.as_deref()).map(str::to_owned)
     }
 
-    /// For texts that a server prepares itself, which no rule can reach.
+    /// Refuses SQL that a routing rule may redirect but that cannot be rewritten, such as the text of a PREPARE.
     pub fn check_unrouted(&self, sql: &[u8], named: &[String]) -> Result<(), RouterError> {
         match self.suspect(sql, named) {
             Some(name) if self.worker.topology.has_rules() => Err(RouterError::Unroutable(name)),
@@ -151,7 +151,7 @@ impl Rewriter<'_> {
         let own = state.database().map(Database::name);
         let follows = is_query(kind) || matches!(kind, Kind::Show(_) | Kind::Explain { .. });
         if !follows || analysis.first.rest.is_some() {
-            // Definitions mean the table as it is named. What touches rows must not reach the old one.
+            // DDL applies to the table as named. But a statement that touches rows must not reach the old table.
             let start = analysis.first.span.of(sql).get(..8);
             let touches_rows = analysis.first.rest.is_some()
                 || start.is_some_and(|it| it.eq_ignore_ascii_case(b"truncate"))
@@ -163,7 +163,7 @@ impl Rewriter<'_> {
             return Ok(None);
         }
         let role = match state.role() {
-            // It has to read what it wrote.
+            // A session with read/write splitting must read its own writes, so it uses the primary's rules.
             Role::Split => Role::Primary,
             role => role,
         };

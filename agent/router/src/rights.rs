@@ -15,18 +15,18 @@ use super::error::RouterError;
 use super::state::{Database, SYSTEM_SCHEMAS};
 use super::users::Needs;
 
-/// Anybody may look into it: what it shows of tables, clients ask for all day.
+/// Every user may read this schema, because clients query its table metadata all the time.
 const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// But not at these tables of it, which show what others run and store: PROCESSLIST, INNODB_TRX and its kin, COLUMN_STATISTICS
-/// and TABLESPACES_EXTENSIONS. Without the letter i, for which servers take others as well.
+/// Name fragments of the `information_schema` tables that show other users' activity and data: PROCESSLIST, INNODB_*,
+/// COLUMN_STATISTICS, TABLESPACES_EXTENSIONS. They avoid `i`, for which MySQL accepts other letters.
 const OF_OTHERS: [&[u8]; 4] = [b"processl", b"nnodb_", b"column_stat", b"tablespaces_exten"];
 
-/// What a statement of this text needs.
+/// The rights that a statement needs.
 #[must_use]
 pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
     let traits = statement.traits;
-    // Some of the servers run what stands in the comment, or read the text in another way.
+    // Some servers may run the code in the comment, or parse the text differently.
     if traits.intersects(Traits::OPEN_VERSION_COMMENT | Traits::UNCLEAR) {
         return Needs::ALL;
     }
@@ -60,14 +60,14 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
                 !matches!(scope, Scope::Global | Scope::Persist | Scope::PersistOnly)
             };
             let all_own = assignments.iter().all(|it| is_own(it.scope));
-            // A value may be a subquery.
+            // An assigned value may be a subquery.
             match all_own {
                 true => reads(statement, sql),
                 false => Needs::EVERYWHERE,
             }
         }
         Kind::Show(show) => {
-            // Behind WHERE may stand a query.
+            // The WHERE clause of a SHOW may contain a subquery.
             let text = statement.span.of(sql);
             let asks = has_word(text, b"select") || has_word(text, b"table");
             show_needs(*show).with(if asks { Needs::READ } else { Needs::NONE })
@@ -85,7 +85,7 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
         Kind::Ddl if traits.contains(Traits::TEMPORARY_TABLE) => Needs::WRITE,
         Kind::Ddl if traits.contains(Traits::PREPARES_INSIDE) => Needs::ADMIN,
         Kind::Ddl | Kind::Maintenance => Needs::DDL,
-        // What they hold may be anything.
+        // The prepared SQL may be any statement.
         Kind::Prepare { .. } | Kind::Execute { .. } => Needs::ALL,
         Kind::Flush(Flush::Tables | Flush::TablesWithLock | Flush::Other)
         | Kind::AlterDatabase { .. }
@@ -112,8 +112,8 @@ fn trait_needs(traits: Traits) -> Needs {
     }
 }
 
-/// What names no table reads none: clients ask for variables and functions before they know what they may do. No table stands
-/// anywhere without one of two words in front.
+/// Requires the read right only if the text contains FROM or TABLE, without which it names no table. Clients query
+/// variables and functions before they know their rights.
 fn reads(statement: &Statement, sql: &[u8]) -> Needs {
     let text = statement.span.of(sql);
     match has(text, b"from") || has(text, b"table") {
@@ -177,12 +177,12 @@ fn show_needs(show: Show) -> Needs {
         | Show::VitrailQueries
         | Show::VitrailSessions
         | Show::Grants => Needs::NONE,
-        // Engines, binary logs, events: the account of the router is shown no more than it must be.
+        // Engines, binary logs, events: MySQL itself limits what it shows to the account that the router uses.
         Show::Other => Needs::NONE,
     }
 }
 
-/// Whether a user may run a text that needs this, in the session's database and in what it names.
+/// Checks that the user has the rights in `needs`, in the session's database and in each keyspace in `named`.
 pub fn check(
     user: &User,
     needs: Needs,
@@ -199,7 +199,7 @@ pub fn check(
     if needs.rights == Rights::NONE && named.is_empty() {
         return Ok(());
     }
-    // In a schema of the system, names without a schema are its tables.
+    // In a system schema, unqualified names refer to that schema's tables.
     let own = database.map(|database| database.name());
     let named = named.iter().map(String::as_str);
     let mut is_known = false;
@@ -217,11 +217,11 @@ pub fn check(
     }
 }
 
-/// Whether a user may run a text whose names may stand for tables of the information schema.
+/// Checks a text whose names may refer to `information_schema` tables that are restricted to administrators.
 pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
     let is_of_others = |text: &[u8]| OF_OTHERS.iter().any(|it| has(text, it));
     let options = LexOptions::default();
-    // With a backslash, the session may end a string elsewhere. Under ANSI_QUOTES, only single quotes make one.
+    // With a backslash, the session may end a string elsewhere. Under ANSI_QUOTES, only single quotes start strings.
     let names_one = || {
         let parts = Lexer::new(text, &options).map(|it| it.span.of(text));
         let mut names = parts.filter(|it| !it.starts_with(b"'") && !it.starts_with(b"@"));
@@ -234,7 +234,7 @@ pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
     }
 }
 
-/// No keyspace is named and none selected: to read, there is nothing but the information schema, and anything else may happen anywhere.
+/// With no keyspace named or selected, a read can only reach `information_schema`. Other rights are needed globally.
 fn check_anywhere(user: &User, needed: Rights) -> Result<(), RouterError> {
     let lacking = needed.without(user.rights_everywhere());
     match lacking.without(Needs::READ.rights) == Rights::NONE {
@@ -257,7 +257,7 @@ fn check_place(user: &User, needed: Rights, place: &str) -> Result<(), RouterErr
     Err(missing(user, needed.without(held).to_string(), place))
 }
 
-/// Whether a user may make this its database, or see that it is there.
+/// Whether a user may select this database, or see that it exists.
 #[must_use]
 pub fn may_enter(user: &User, database: &str) -> bool {
     database.eq_ignore_ascii_case(INFORMATION_SCHEMA)
@@ -278,7 +278,7 @@ fn missing(user: &User, lacking: String, place: &str) -> RouterError {
     }
 }
 
-/// That a user may not enter it.
+/// The error for a user who may not use this database.
 #[must_use]
 pub fn denied(user: &User, database: &str) -> RouterError {
     RouterError::DatabaseDenied {
@@ -287,7 +287,7 @@ pub fn denied(user: &User, database: &str) -> RouterError {
     }
 }
 
-/// As SHOW GRANTS says it.
+/// The user's rights in the format of SHOW GRANTS.
 #[must_use]
 pub fn grants(user: &User) -> Vec<String> {
     let name = user.name.as_str().replace('`', "``");

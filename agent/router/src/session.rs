@@ -60,7 +60,7 @@ use super::transaction::{self, Transaction};
 use super::users::Needs;
 use super::{Phase, Shared};
 
-/// Why a session ended. Nobody chooses by it; it is for the log.
+/// Why a session ended. Used only for the log.
 #[derive(Debug, thiserror::Error)]
 pub enum End {
     #[error("the client disconnected")]
@@ -82,9 +82,9 @@ pub struct Session {
     memory: MemoryCharge,
     switches: Switches,
     recording: Recording,
-    /// Since when a transaction is open.
+    /// When the open transaction began.
     transaction_since: Option<Instant>,
-    /// Set when the command is to be planned again, and the client has heard nothing: the packets of its request, if it had one.
+    /// Set when the command must be planned again and the client has got nothing yet: its request's packets, if any.
     unsent: Option<Vec<u8>>,
 }
 
@@ -121,7 +121,7 @@ impl Session {
         }
     }
 
-    /// Serves the client until one of both has enough.
+    /// Serves the client until it or the router ends the session.
     #[expect(
         clippy::manual_async_fn,
         reason = "the future of an async fn would hold the session twice"
@@ -164,7 +164,7 @@ impl Session {
     /// Runs a command, and again if it has to be planned anew.
     async fn run_command(&mut self, incoming: &mut Incoming) -> Result<(), End> {
         self.switches.replans = 0;
-        // With a joiner, the command is one statement of a text that has been recorded whole.
+        // With a joiner, the command is one statement of a multi-statement query that is already recorded.
         if self.shared.recorders.is_active() && self.client.channel.joiner.is_none() {
             self.recording.add_command(&self.state, incoming.payload());
         }
@@ -195,7 +195,7 @@ impl Session {
         result
     }
 
-    /// Waits for a whole command. A router that drains ends sessions that have nothing open.
+    /// Waits for a complete command. A draining router ends sessions that have nothing open.
     async fn next_command(&mut self) -> Result<Incoming, End> {
         loop {
             let deadline = self.transaction_deadline();
@@ -248,7 +248,7 @@ impl Session {
         }
     }
 
-    /// Others see what the session holds now that a command is over.
+    /// Cleans up after a command, and publishes what the session now holds to the process list.
     fn end_command(&mut self) {
         self.state.timer = None;
         self.state.common.may_replan = false;
@@ -269,7 +269,7 @@ impl Session {
         Some(self.transaction_since? + self.shared.transaction_time_max?)
     }
 
-    /// It was open for too long: the reset of its connection rolls it back. The client hears of it when it sends something.
+    /// Rolls back an expired transaction by resetting its connection. The client's next command gets the error.
     fn end_transaction(&mut self) {
         let limit = self.shared.transaction_time_max.unwrap_or_default();
         tracing::info!(
@@ -394,7 +394,7 @@ impl Session {
         done.map_err(Unanswered::Ended)
     }
 
-    /// COM_SET_OPTION: several statements in one text, on (0) or off (1).
+    /// COM_SET_OPTION: turns multi-statement queries on (0) or off (1).
     async fn set_option(&mut self, option: u16, sequence: u8) -> Handled {
         let capabilities = self.state.common.capabilities;
         self.state.common.capabilities = match option {
@@ -423,7 +423,7 @@ impl Session {
         }
         let rolls_back = request.ends_transaction == Some(TransactionEnd::Rollback);
         if request.ends_transaction.is_some() {
-            // Another may begin by the same text.
+            // The same text may begin another transaction.
             self.transaction_since = None;
         }
         if self.transaction.is_distributed()
@@ -436,7 +436,7 @@ impl Session {
             result.map_err(|failure| explained_by_switch(&self.worker, &self.state, failure));
         if let Err(Failure::Answer(RouterError::RoutingChanged(_))) = result {
             if let Some(id) = request.execution() {
-                // An earlier attempt has put a server's id there.
+                // An earlier attempt has replaced the client's statement id with a server's.
                 let _ = replace_statement_id(&mut request.wire[HEADER_LENGTH..], id);
             }
             self.unsent = Some(request.wire);
@@ -448,7 +448,7 @@ impl Session {
                 self.client.answered_error = summary.error;
                 Ok(())
             }
-            // What was to be rolled back is gone: that is what the client asked for.
+            // The transaction is already gone, which is what the client's ROLLBACK asked for.
             Err(Failure::Answer(RouterError::TransactionLost { .. })) if rolls_back => {
                 self.reply(LocalReply::Done, sequence).await
             }
@@ -456,7 +456,7 @@ impl Session {
         }
     }
 
-    /// A savepoint, or the end of a transaction that spans replica sets. The client hears of it when all are done.
+    /// Runs a savepoint statement, COMMIT or ROLLBACK on all of a transaction's replica sets, and then replies.
     async fn run_at_all_participants(&mut self, mut request: Request, sequence: u8) -> Handled {
         let rolls_back = matches!(
             request.ends_transaction,
@@ -475,7 +475,7 @@ impl Session {
         }
     }
 
-    /// Only a query or a write of rows fails as a whole, and so can be started again.
+    /// Allows replanning only for queries and DML, which fail atomically and so can be restarted.
     fn allow_replan(&mut self, is_atomic: bool) {
         self.state.common.may_replan = is_atomic && self.switches.has_replans_left(&self.worker);
     }
@@ -512,7 +512,7 @@ impl Session {
         }
     }
 
-    /// Under what a text of this session is counted.
+    /// The digest under which a statement of this session is counted.
     fn digest(&self, sql: &[u8]) -> DigestId {
         let (state, worker, options) = (&self.state, &self.worker, &self.state.common.lex);
         let mut skeleton = worker.catalog.skeleton.borrow_mut();
@@ -530,7 +530,7 @@ impl Session {
         self.worker.pool.forget_session(self.state.id, &own);
     }
 
-    /// As after a fresh handshake.
+    /// Resets the session to its state after a handshake.
     fn reset(&mut self) {
         self.release_connections();
         self.state.reset();
@@ -539,7 +539,7 @@ impl Session {
     }
 }
 
-/// Ends then; never without a deadline.
+/// Sleeps until `deadline`, or forever if it is `None`.
 async fn until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline.into()).await,

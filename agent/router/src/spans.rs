@@ -19,44 +19,44 @@ use tonic::transport::{Channel, Endpoint as Target};
 use vt_proto::topology::Endpoint;
 use vt_sql::{LexOptions, TraceParent};
 
-/// Spans that wait for their turn: some megabytes.
+/// The most spans that wait to be sent. They take a few megabytes.
 const QUEUE_LENGTH_MAX: usize = 4_096;
-/// Spans of one message, with texts of a kilobyte: well below the 4 MiB that collectors take.
+/// The most spans per message. With 1 KB of SQL each, that is well below the 4 MiB that collectors accept.
 const BATCH_LENGTH_MAX: usize = 512;
-/// So long the first span of a message waits for more.
+/// How long the first span of a batch waits for more spans.
 const GATHER_TIME: Duration = Duration::from_secs(1);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-/// A collector that needs longer to take a message is tried again.
+/// The timeout for sending one message to the collector. After it the message is retried.
 const SEND_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// A message that nobody takes is given up after this: newer spans are worth more.
+/// How long an undelivered message is retried. Then it is dropped, because newer spans are worth more.
 const TRY_TIME_MAX: Duration = Duration::from_secs(30);
-/// At the end of the program, for all that is left.
+/// How long the remaining spans may take to send at shutdown.
 const LAST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One statement, from its arrival at the router to the end of its answer.
 #[derive(Debug)]
 pub struct Span {
-    /// Its trace, and its own id.
+    /// The trace id and this span's id.
     pub own: TraceParent,
-    /// The span of the client that it belongs to.
+    /// The id of the client's parent span.
     pub parent: Option<[u8; 8]>,
     pub begun: SystemTime,
     pub elapsed: Duration,
-    /// The command, where it is not a text that runs at once.
+    /// The name of the command, unless it is a plain text query.
     pub operation: Option<&'static str>,
-    /// Without literals; empty where that is not known.
+    /// The SQL without literals; empty if it is not known.
     pub text: Vec<u8>,
-    /// How the text is to be read.
+    /// The lexer options for `text`.
     pub lex: LexOptions,
     pub database: String,
-    /// Who was asked; `None`: nobody.
+    /// The server that got the statement; `None` if no server did.
     pub server: Option<Server>,
-    /// How often it was sent.
+    /// How many times the statement was sent to a server.
     pub attempts: u32,
-    /// Until there was a connection, in all attempts.
+    /// The time spent waiting for a server connection, summed over all attempts.
     pub waited: Duration,
-    /// So many microseconds of it for a primary, or for a turn at one that hands over.
+    /// The microseconds of `waited` spent waiting for a primary, or throttled before a switchover.
     held_us: AtomicU64,
     pub problem: Option<Problem>,
 }
@@ -65,13 +65,13 @@ pub struct Span {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
     pub endpoint: Endpoint,
-    /// As what it was asked.
+    /// The role in which the server was used, such as `primary`.
     pub role: &'static str,
-    /// By which number it knows the connection.
+    /// The connection id on the server.
     pub connection: u32,
 }
 
-/// Why there was no answer, or none but an error.
+/// Why a statement got no response, or an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Problem {
     /// The server's own error.
@@ -82,7 +82,7 @@ pub enum Problem {
 }
 
 impl Span {
-    /// One that begins now.
+    /// Creates a span that begins now.
     #[must_use]
     pub fn new(own: TraceParent, parent: Option<[u8; 8]>) -> Self {
         Self {
@@ -102,7 +102,7 @@ impl Span {
         }
     }
 
-    /// It waited so long for a primary.
+    /// Adds to the time that the statement waited for a primary.
     pub fn hold(&self, time: Duration) {
         let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.held_us.fetch_add(time_us, Ordering::Relaxed);
@@ -119,7 +119,7 @@ struct Metrics {
     lost: Counter,
 }
 
-/// Where spans are put that have ended.
+/// The sending end of the queue of finished spans.
 #[derive(Debug, Clone)]
 pub struct Outlet {
     queue: mpsc::Sender<Span>,
@@ -127,7 +127,7 @@ pub struct Outlet {
 }
 
 impl Outlet {
-    /// Never waits.
+    /// Queues a span without blocking. If the queue is full, the span is counted as lost.
     pub fn put(&self, span: Span) {
         if self.queue.try_send(span).is_err() {
             self.metrics.lost.inc();
@@ -135,26 +135,26 @@ impl Outlet {
     }
 }
 
-/// The other end: takes spans out and sends them.
+/// The receiving end of the span queue, which sends the spans to the collector.
 pub struct Delivery {
     collector: String,
-    /// By what name the collector hears of this router.
+    /// This router's instance name, as reported to the collector.
     instance: String,
     client: TraceServiceClient<Channel>,
     queue: mpsc::Receiver<Span>,
     metrics: Metrics,
-    /// The last message could not be delivered, which was said.
+    /// The last message could not be delivered, and a warning has been logged.
     is_failing: bool,
 }
 
-/// A message that is not delivered.
+/// Why a message could not be delivered to the collector.
 struct Unsent {
     reason: String,
-    /// It may be taken another time.
+    /// Whether the failure is transient, so that a retry may succeed.
     passes: bool,
 }
 
-/// Opens a way to `collector`, which need not be there yet. To be called within a runtime, which does the sending.
+/// Creates the span queue and a client for `collector`, which need not be running yet. Needs a tokio runtime.
 pub fn open(
     collector: &Endpoint,
     instance: String,
@@ -186,7 +186,7 @@ pub fn open(
 }
 
 impl Delivery {
-    /// Sends what comes until it is cancelled, and then for a moment what is left.
+    /// Sends queued spans until cancelled, then briefly tries to send the remaining ones.
     pub async fn run(mut self, cancel: CancellationToken) {
         let mut batch = Vec::new();
         loop {
@@ -195,7 +195,7 @@ impl Delivery {
                 () = gather(&mut self.queue, &mut batch) => {}
             }
             if batch.is_empty() {
-                // Nobody is left who could put any.
+                // The queue is closed, so no more spans can arrive.
                 return;
             }
             tokio::select! {
@@ -206,7 +206,7 @@ impl Delivery {
         self.finish(batch).await;
     }
 
-    /// Tries until the collector has the spans or they are given up.
+    /// Retries a batch until the collector accepts it, the error is permanent, or the time limit is reached.
     async fn deliver(&mut self, batch: &[Span]) {
         let until = Instant::now() + TRY_TIME_MAX;
         while let Err(unsent) = self.send(batch).await {
@@ -225,7 +225,7 @@ impl Delivery {
         }
     }
 
-    /// Sends once, and counts what was taken.
+    /// Sends a batch once, and counts the spans that the collector accepted.
     async fn send(&mut self, batch: &[Span]) -> Result<(), Unsent> {
         let request = message::request(&self.instance, batch);
         let answer = match timeout(SEND_TIME_MAX, self.client.export(request)).await {
@@ -250,7 +250,7 @@ impl Delivery {
         Ok(())
     }
 
-    /// Nobody puts any more. What the collector does not take at once is lost.
+    /// Sends the remaining spans at shutdown. Those that the collector does not accept promptly are lost.
     async fn finish(mut self, mut left: Vec<Span>) {
         while let Ok(span) = self.queue.try_recv() {
             left.push(span);
@@ -269,7 +269,7 @@ impl Delivery {
     }
 }
 
-/// Waits for a span and, for a moment, for more. None come when nobody can put any.
+/// Waits for one span, then briefly for more. The batch stays empty if the queue is closed.
 async fn gather(queue: &mut mpsc::Receiver<Span>, batch: &mut Vec<Span>) {
     if queue.recv_many(batch, BATCH_LENGTH_MAX).await == 0 {
         return;
@@ -282,11 +282,11 @@ async fn gather(queue: &mut mpsc::Receiver<Span>, batch: &mut Vec<Span>) {
             }
         }
     };
-    // The time is over as soon as the message is full.
+    // The wait ends early when the batch is full.
     let _ = timeout(GATHER_TIME, fill).await;
 }
 
-/// After these OTLP lets a client try again; after all others the same message would fail again.
+/// Whether OTLP allows a retry after this status code. After any other, the same message would fail again.
 fn passes(code: Code) -> bool {
     matches!(
         code,

@@ -51,38 +51,38 @@ pub const SHARED_CAPABILITIES: Capabilities = Capabilities::FOUND_ROWS
     .with(Capabilities::LOCAL_FILES)
     .with(Capabilities::QUERY_ATTRIBUTES);
 
-/// What a statement sees of what its session wrote before, where a replica runs it.
+/// Whether a statement that runs on a replica could read its session's earlier writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Visibility {
-    /// SET, COMMIT, ROLLBACK.
+    /// The statement reads no rows: SET, COMMIT, ROLLBACK.
     Nothing,
-    /// Replicas let it write to temporary tables alone, which only a session has that keeps its connection.
+    /// A write. On a replica it can only change temporary tables, which only a session with a pinned connection has.
     WithTemporaryTables,
-    /// It reads, or begins a transaction that may.
+    /// The statement reads, or begins a transaction that may read.
     All,
 }
 
-/// How a statement ends the transaction it stands in.
+/// How a statement ends the current transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionEnd {
     Commit,
     Rollback,
-    /// Another begins at once.
+    /// A rollback after which a new transaction begins at once.
     RollbackAndChain,
 }
 
-/// Why the transaction is gone that the client believes to be in.
+/// Why a transaction was lost that the client believes is still open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Broken {
     /// The primary of this replica set was replaced.
     Replaced { replica_set: String },
-    /// It may be committed: the connection was lost in a statement that may do that.
+    /// The transaction may have committed: the connection was lost during a statement that can commit.
     Unknown { replica_set: String },
-    /// It was open for longer than a transaction may be.
+    /// The transaction exceeded the time limit for transactions.
     TooLong { limit_ms: u64 },
 }
 
-/// A connection that only this session may use now, and where it leads.
+/// A server connection that is reserved for this session, and the server and schema that it is for.
 #[derive(Debug)]
 pub struct Lease {
     pub connection: Connection,
@@ -92,26 +92,26 @@ pub struct Lease {
 /// Why the session keeps its connection between statements.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pins {
-    /// State that no replay can bring back: until the session is reset.
+    /// The connection has state that cannot be replayed on another one. Lasts until the session is reset.
     pub state: bool,
-    /// Those of GET_LOCK() that can be counted: until they are released.
+    /// The GET_LOCK() locks that the router can count. They pin the connection until they are released.
     pub locks: Locks,
-    /// SET TRANSACTION for the next one alone: until that has begun.
+    /// SET TRANSACTION was run for the next transaction only. Lasts until that one begins.
     pub next_transaction: bool,
-    /// What the next statement may ask about (warnings, errors): until one ends without any.
+    /// The last statement left warnings or errors that the client may ask for. Lasts until a statement leaves none.
     pub diagnostics: bool,
-    /// These statements have open cursors.
+    /// The ids of the prepared statements that have open cursors.
     pub cursors: BTreeSet<u32>,
     pub xa: Xa,
-    /// It has run LOCK TABLES, so it can use no other table.
+    /// The session has run LOCK TABLES, so it can use only the locked tables.
     pub has_table_locks: bool,
-    /// It has run `SET timestamp`.
+    /// The session has run `SET timestamp`.
     pub has_own_clock: bool,
-    /// Those in sharded keyspaces, which `information_schema` does not list for the planner.
+    /// The temporary tables in sharded keyspaces. The planner cannot find them in `information_schema`.
     pub temporary_tables: Vec<Rc<TemporaryTable>>,
 }
 
-/// It is in the keyspace's first shard.
+/// A temporary table of a sharded keyspace. It is stored in the keyspace's first shard.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TemporaryTable {
     pub keyspace: String,
@@ -119,7 +119,7 @@ pub struct TemporaryTable {
     pub columns: Vec<Column>,
 }
 
-/// A statement of PREPARE that is planned over shards each time it runs.
+/// A statement from SQL's PREPARE that is planned over shards each time it runs.
 #[derive(Debug)]
 pub struct NamedStatement {
     /// The session's database when it was prepared.
@@ -141,23 +141,23 @@ impl Pins {
     }
 }
 
-/// The transaction with a name that a session is at.
+/// The state of the session's XA transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Xa {
     #[default]
     None,
-    /// Only its connection has it.
+    /// Not yet prepared, so the transaction exists only on its connection.
     Open,
-    /// It outlives its connection, and any other may end it. Older servers let this one do nothing else before.
+    /// Prepared: it outlives its connection, and any connection may end it. Older servers block its own until then.
     Prepared,
 }
 
-/// How a further participant takes part in a commit that may be atomic.
+/// How a participant other than the first takes part in a commit that may be atomic.
 #[derive(Debug, Clone)]
 pub struct Joined {
     /// Set if it is an XA branch.
     pub xid: Option<Xid>,
-    /// The session or a keyspace has asked for `twopc`, so nothing less will do.
+    /// The session or a keyspace has asked for `twopc`, so a non-atomic commit is refused.
     pub must_be_atomic: bool,
     /// XA END was sent.
     pub is_ended: bool,
@@ -167,48 +167,48 @@ pub struct Joined {
 #[derive(Debug)]
 pub struct State {
     pub id: u64,
-    /// The session as others see it.
+    /// The session's entry in the process list.
     pub process: Arc<Process>,
     pub user: String,
     pub common: CommonState,
     /// Set for the router's own statements on a keyspace's tables: the account that they run with.
     pub keyspace_account: Option<Arc<Known>>,
-    /// The client said itself which variables it wants to be told of.
+    /// The client has chosen which system variables the server reports (`session_track_system_variables`).
     pub chooses_reports: bool,
     pub status: ServerStatus,
-    /// An error was the last answer, and those have no status: the transaction may be over, committed or not.
+    /// The last response was an error, which has no status flags, so the transaction may have committed or rolled back.
     pub may_have_ended: bool,
     pub pins: Pins,
     /// How many statements servers have answered since the session began.
     pub answered: u64,
-    /// The last of them was answered by a replica.
+    /// Whether a replica answered the session's last statement.
     pub was_at_replica: bool,
     /// The transaction is gone: every statement gets an error until ROLLBACK.
     pub broken: Option<Broken>,
     pub statements: BTreeMap<u32, Prepared>,
-    /// By their names in lower case.
+    /// The statements from SQL's PREPARE, by lowercase name.
     pub named_statements: BTreeMap<Vec<u8>, NamedStatement>,
-    /// Its database has changed since it prepared one of them, or may have.
+    /// The session's database may have changed since it prepared one of `named_statements`.
     pub has_moved: bool,
     pub next_statement_id: u32,
     pub lease: Option<Lease>,
     pub place: Option<Rc<ServerPlace>>,
-    /// The same for what its plan sends somewhere: the last ones.
+    /// Like `place`, but for statements whose plan names a target: the most recently used routes.
     pub aimed: Vec<Rc<ServerPlace>>,
-    /// Who answered its last read on a replica.
+    /// The replica that answered the session's last replica read.
     pub replica: Option<Endpoint>,
-    /// Where it was logged in before that server was a primary.
+    /// The pool of the future primary, in which a connection was opened for this session before a switchover.
     pub successor: Option<Rc<Bucket>>,
-    /// Of the running statement, if it has a time limit.
+    /// The timer of the running statement, if it has a time limit.
     pub timer: Option<Box<Timer>>,
-    /// Its binary log is that of its keyspace, from all replica sets.
+    /// The session streams its keyspace's binary log, merged from all replica sets.
     pub reads_keyspace_log: bool,
-    /// Its session holds another connection and can do without this one. If all sessions waited for a second one, none would get it.
+    /// Wait only briefly for this optional second connection. If all sessions waited for one, none would get it.
     pub waits_briefly: bool,
-    /// Its open transaction may have changed rows.
+    /// The open transaction may have changed rows.
     pub has_written: bool,
     pub joined: Option<Box<Joined>>,
-    /// Where the process list shows its connection. `None`: it is the session's own state.
+    /// The process list's slot for this extra connection. `None` in the session's own state.
     slot: Option<Slot>,
 }
 
@@ -246,7 +246,7 @@ impl State {
         }
     }
 
-    /// For one more connection of a session.
+    /// Creates the state for an additional server connection of a session.
     #[must_use]
     pub fn beside(id: u64, process: &Arc<Process>) -> Self {
         Self {
@@ -260,13 +260,13 @@ impl State {
         self.slot.as_ref()
     }
 
-    /// The name of its transaction, if that is a branch of an atomic commit.
+    /// The XID of the transaction, if it is a branch of an atomic commit.
     #[must_use]
     pub fn xid(&self) -> Option<&Xid> {
         self.joined.as_ref()?.xid.as_ref()
     }
 
-    /// The session at another replica set: with a connection and a transaction of its own, and everything else as here.
+    /// A copy of the session's state for another replica set, with its own connection and transaction.
     #[must_use]
     pub fn fork(&self) -> Self {
         let mut fork = Self::beside(self.id, &self.process);
@@ -275,7 +275,7 @@ impl State {
         fork
     }
 
-    /// Takes over what holds for the whole session, from where its client is served.
+    /// Copies the session-wide settings from `main`, the state of the session's own connection.
     pub fn follow(&mut self, main: &Self) {
         self.common.clone_from(&main.common);
         self.aimed.clear();
@@ -284,7 +284,7 @@ impl State {
         }
     }
 
-    /// For a number that no collation has, servers take their own.
+    /// Sets the collation from its id. An unknown id selects the server's default, as in MySQL.
     pub fn set_collation(&mut self, id: u8) {
         let known = collation::by_id(id).map(|known| (id, known.character_set));
         let (id, character_set) = known.unwrap_or((collation::OF_SERVER, "utf8mb4"));
@@ -293,8 +293,8 @@ impl State {
         self.common.lex.charset = ClientCharset::from_name(character_set.as_bytes());
     }
 
-    /// As a server does it: after a fresh handshake, with the database kept and the server's own character set instead of the
-    /// handshake's. The lease is the caller's to take first. What it wrote stays: pools reset a connection between a write and its read.
+    /// Resets the session as MySQL does: the database is kept, and the character set becomes the server's. The caller
+    /// must take the lease first. `written` is kept: client pools reset a connection between a write and its read.
     pub fn reset(&mut self) {
         self.common.settings = Rc::new(Settings::new());
         self.chooses_reports = false;
@@ -313,13 +313,13 @@ impl State {
         self.set_collation(collation::OF_SERVER);
     }
 
-    /// Where its statements go has to be found anew.
+    /// Clears the cached routes, so that the next statement is routed again.
     pub fn forget_places(&mut self) {
         self.place = None;
         self.aimed.clear();
     }
 
-    /// The name of the character set in which its client writes.
+    /// The name of the character set in which the client sends SQL.
     #[must_use]
     pub fn charset(&self) -> String {
         let told = self.setting(b"character_set_client");
@@ -332,14 +332,14 @@ impl State {
         told.map_or_else(of_collation, |it| String::from_utf8_lossy(it).into_owned())
     }
 
-    /// How its `sql_mode` groups operators.
+    /// The `sql_mode` flags that change operator precedence.
     #[must_use]
     pub fn modes(&self) -> Modes {
         let sql_mode = self.setting(b"sql_mode");
         sql_mode.map_or_else(Modes::default, |it| Modes::of_sql_mode(it))
     }
 
-    /// Where its connection is that it keeps, for what belongs there.
+    /// The replica set and schema of the connection that the session holds, if any.
     #[must_use]
     pub fn lease_target(&self) -> Option<Target> {
         let place = &self.lease.as_ref()?.place;
@@ -354,13 +354,13 @@ impl State {
         self.common.database.as_ref()
     }
 
-    /// The name of its database; empty without one.
+    /// The name of the session's database; empty if it has none.
     #[must_use]
     pub fn database_name(&self) -> &str {
         self.database().map_or("", Database::name)
     }
 
-    /// What every statement gets but the one that ends the transaction.
+    /// The error that statements get after the transaction was lost, until the client ends the transaction.
     #[must_use]
     pub fn broken_error(&self) -> Option<RouterError> {
         Some(match self.broken.clone()? {
@@ -370,9 +370,9 @@ impl State {
         })
     }
 
-    /// What a text does to a session whose transaction is gone: it begins with `first`, and with nothing behind it if it `is_alone`.
-    /// Returns whether the client has thereby got all it asks for; if not, a server has to run the text. Fails with what every other
-    /// text gets.
+    /// Handles a query in a session whose transaction was lost. `first` is how its first statement ends a transaction,
+    /// and `is_alone` says that none follows. Returns true if the query is now handled, false if a server must run it.
+    /// Any query that does not roll back gets the error.
     pub fn leave_broken(
         &mut self,
         first: Option<TransactionEnd>,
@@ -386,7 +386,7 @@ impl State {
                 self.broken = None;
                 Ok(true)
             }
-            // It is over when a server has answered: the client may believe to be in the next transaction then.
+            // Stay broken until a server has answered: the client may believe that the next transaction has begun.
             Some(TransactionEnd::Rollback | TransactionEnd::RollbackAndChain) => Ok(false),
             // Nothing of the transaction remains that could be committed.
             Some(TransactionEnd::Commit) => {
@@ -397,7 +397,7 @@ impl State {
         }
     }
 
-    /// Whether the session has set that another transaction begins with the end of each.
+    /// Whether the session has set `completion_type = CHAIN`, so that each COMMIT or ROLLBACK begins a new transaction.
     #[must_use]
     pub fn chains(&self) -> bool {
         self.has_setting(b"completion_type", b"CHAIN")
@@ -421,13 +421,13 @@ impl State {
         std::str::from_utf8(self.setting(name)?).ok()?.parse().ok()
     }
 
-    /// So many rows a query without LIMIT gives at most.
+    /// The session's `sql_select_limit`: the most rows that a query without LIMIT returns.
     #[must_use]
     pub fn select_limit(&self) -> u64 {
         self.number_setting(b"sql_select_limit").unwrap_or(u64::MAX)
     }
 
-    /// What `end` is in this session: it may have set that another transaction follows each.
+    /// Applies `completion_type` to `end`: with CHAIN, a ROLLBACK also begins a new transaction.
     #[must_use]
     pub fn end_here(&self, end: Option<TransactionEnd>) -> Option<TransactionEnd> {
         match end {
@@ -443,13 +443,13 @@ impl State {
         self.status.contains(ServerStatus::IN_TRANSACTION)
     }
 
-    /// What only its connection held is gone with it.
+    /// Forgets the state that existed only on the lost server connection.
     pub fn lose_connection(&mut self) {
         self.pins = Pins::default();
         self.chooses_reports = false;
     }
 
-    /// Its transaction is gone, and the client has still to hear of it.
+    /// Marks the transaction as lost. The client has yet to get the error.
     pub fn end_transaction(&mut self, broken: Broken) {
         self.status = self
             .status
@@ -468,7 +468,7 @@ impl State {
         self.status.contains(ServerStatus::AUTOCOMMIT)
     }
 
-    /// Does the connection hold what no other can bring back?
+    /// Whether the connection holds state that cannot be restored on another connection.
     #[must_use]
     pub fn is_bound(&self) -> bool {
         self.is_in_transaction()
@@ -478,7 +478,7 @@ impl State {
             || !self.pins.cursors.is_empty()
     }
 
-    /// Does the connection still know how many rows the last statement read or changed?
+    /// Whether `connection` ran the session's last statement, and so still knows its row counts.
     #[must_use]
     pub fn is_counted_by(&self, connection: &Connection) -> bool {
         self.answered == connection.answered
@@ -490,13 +490,13 @@ impl State {
         self.is_bound() || self.pins.diagnostics || self.pins.xa == Xa::Prepared
     }
 
-    /// Of the statements with open cursors but this one, by what numbers do connections know them?
+    /// The numbers by which connections cache the statements that have open cursors, except the statement `but`.
     pub fn under_cursors(&self, but: Option<u32>) -> impl Iterator<Item = u64> + '_ {
         let others = self.pins.cursors.iter().filter(move |id| Some(**id) != but);
         others.filter_map(|id| Some(self.statements.get(id)?.content.as_ref()?.number))
     }
 
-    /// The statements that it alone has prepared, by the numbers by which connections know them.
+    /// The numbers by which connections cache the prepared statements that no other session shares.
     #[must_use]
     pub fn own_statements(&self) -> Vec<u64> {
         let contents = self
@@ -507,7 +507,7 @@ impl State {
         own.map(|content| content.number).collect()
     }
 
-    /// Why its next statement needs the connection of the last one.
+    /// The reasons why the session keeps its connection for the next statement.
     #[must_use]
     pub fn kept_for(&self) -> KeptFor {
         KeptFor {
@@ -525,14 +525,14 @@ impl State {
         self.common.account.as_ref().map(|account| &account.user)
     }
 
-    /// Whether the user may see and end what others run.
+    /// Whether the user is an administrator, who may see and kill other users' sessions.
     #[must_use]
     pub fn is_administrator(&self) -> bool {
         self.known_user()
             .is_some_and(|user| user.rights_everywhere().admin)
     }
 
-    /// Whether only this router's own file names its user, `now` and when the command began.
+    /// Whether the user is defined only in this router's users file, both `now` and when the command began.
     #[must_use]
     pub fn is_of_file(&self, now: &RoutingSnapshot) -> bool {
         let lacks = |snapshot: &RoutingSnapshot| snapshot.user(&self.user).is_none();
@@ -544,7 +544,7 @@ impl State {
                 .is_none_or(|it| lacks(&it.snapshot))
     }
 
-    /// The role that its database names.
+    /// The role in the session's database name, as in `shop@replica`. The default is the primary.
     #[must_use]
     pub fn role(&self) -> Role {
         match &self.common.database {

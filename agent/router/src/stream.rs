@@ -30,12 +30,12 @@ const STREAM: Rights = Rights {
     ..Rights::NONE
 };
 
-/// Why a source gives no more.
+/// Why a binary log stream stopped reading from its source.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Another server, or the same one later, can go on.
+    /// A transient failure: another server, or the same one later, can continue the stream.
     Lost(String),
-    /// The client hears of it, and gives up.
+    /// A permanent failure: the client gets this error, and does not retry.
     Refused(RouterError),
     /// The client has left or does not read.
     Gone,
@@ -51,7 +51,7 @@ impl From<RouterError> for Stop {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     pub epoch: Epoch,
-    /// Says which transactions are acknowledged.
+    /// The primary, which is asked which transactions are acknowledged.
     pub primary: Endpoint,
     pub source: Endpoint,
 }
@@ -72,7 +72,7 @@ pub fn lacks_right(user: &User, place: &str) -> RouterError {
     }
 }
 
-/// The replica set whose log a session means. Its user needs the right in every keyspace there.
+/// The replica set whose binary log a session reads. The user needs the `stream` right in every keyspace on it.
 pub fn replica_set(
     snapshot: &RoutingSnapshot,
     user: &User,
@@ -105,7 +105,7 @@ pub fn replica_set(
     }
 }
 
-/// None while the primary moves, or no tablet of the wanted kind is fit. A stream stays with `kept` while that one is fit.
+/// Chooses a stream's servers, preferring `kept`. `None` while the primary changes, or no tablet of the role is usable.
 #[must_use]
 pub fn servers(
     snapshot: &RoutingSnapshot,

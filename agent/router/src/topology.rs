@@ -25,11 +25,11 @@ pub struct Topology {
 #[derive(Debug)]
 struct Shared {
     current: ArcSwap<RoutingSnapshot>,
-    /// Whether a keyspace has routing rules: every statement asks.
+    /// Whether any keyspace has routing rules. Cached here, because every statement checks it.
     has_rules: AtomicBool,
-    /// Likewise, whether one is held for the switch of a workflow, or has shards that move.
+    /// Whether any keyspace is held for a workflow's switch, or has shards that are being moved.
     has_holds: AtomicBool,
-    /// Counts the snapshots that were taken over; those who wait for a change wait on it.
+    /// Counts the published snapshots. Tasks that wait for a routing change watch it.
     taken: watch::Sender<u64>,
     /// The highest epoch ever seen of each replica set: a primary below it is never used again.
     highest: Mutex<BTreeMap<ReplicaSetName, Epoch>>,
@@ -62,8 +62,8 @@ impl Topology {
         topology
     }
 
-    /// Takes a snapshot over, unless it is older than the one in use. A replica set whose epoch is
-    /// below the highest seen is shown as moving: its primary was replaced. Returns whether it was taken.
+    /// Installs a snapshot, unless it is older than the current one, and returns whether it did. A replica set whose
+    /// epoch is below the highest seen is marked as moving, because its primary was replaced.
     pub fn publish(&self, snapshot: impl Into<Arc<RoutingSnapshot>>) -> bool {
         let mut snapshot = snapshot.into();
         let mut highest = self
@@ -74,14 +74,14 @@ impl Topology {
         let current = self.shared.current.load();
         match kinship(&snapshot.cluster_id, &current.cluster_id) {
             Kinship::Older => return false,
-            // A newer group of the cluster goes on above all numbers of the one before.
+            // A coordinator group restored from a backup continues above all version numbers of the old group.
             Kinship::Same | Kinship::Newer if snapshot.version < current.version => return false,
             Kinship::Same | Kinship::Newer => {}
             Kinship::Foreign => highest.clear(),
         }
         let mut held = Vec::new();
         for (index, set) in snapshot.replica_sets.iter().enumerate() {
-            // Almost all of them are those that were looked at before.
+            // Most replica sets are unchanged since the previous snapshot, and need no check.
             let before = current.replica_sets.get(index);
             if before.is_some_and(|before| Arc::ptr_eq(before, set)) {
                 continue;
@@ -169,20 +169,20 @@ impl Topology {
         self.shared.has_holds.load(Ordering::Acquire)
     }
 
-    /// Is `snapshot` the one in use? Cheap: no count is touched.
+    /// Whether `snapshot` is the current one. Cheap: it changes no reference count.
     #[must_use]
     pub fn is_current(&self, snapshot: &Arc<RoutingSnapshot>) -> bool {
         Arc::ptr_eq(&self.shared.current.load(), snapshot)
     }
 
-    /// Is woken by every snapshot that is taken over.
+    /// A receiver that is notified of every new snapshot.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.shared.taken.subscribe()
     }
 }
 
-/// Coordinators that have all restarted know nothing until the agents have reported. Commits stay atomic meanwhile.
+/// Keeps commits atomic after all coordinators have restarted, until the agents have reported their support again.
 fn keep_atomic_commits(snapshot: &mut Arc<RoutingSnapshot>, before: &RoutingSnapshot) {
     for index in 0..snapshot.replica_sets.len() {
         let set = &snapshot.replica_sets[index];
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn older_snapshots_are_not_taken() {
+    fn an_older_snapshot_is_ignored() {
         let topology = Topology::new(snapshot(5, 1));
         assert!(!topology.publish(snapshot(4, 1)));
         assert!(topology.publish(snapshot(5, 1)));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn only_evidence_ends_atomic_commits() {
+    fn atomic_commits_stay_enabled_while_their_support_is_unknown() {
         use AtomicCommits::{Ready, Unknown, Unsupported};
         let topology = Topology::default();
         let told = [Unknown, Ready, Unknown, Unsupported, Unknown].map(|atomic_commits| {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_epoch_is_shown_as_moving() {
+    fn a_replica_set_with_an_older_epoch_is_marked_as_moving() {
         let topology = Topology::new(snapshot(1, 3));
         let mut changes = topology.subscribe();
         changes.mark_unchanged();

@@ -36,13 +36,13 @@ use super::backend::{Failure, Request, Target, Worker, settle, single};
 use super::state::variables::Mode;
 use super::state::{Broken, State, Visibility};
 
-/// How the router ends a transaction. The plain words would follow the session's `completion_type`, and might begin another.
+/// The router's own COMMIT. A plain COMMIT would obey `completion_type`, and might begin another transaction.
 pub const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 pub const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 
 #[derive(Default)]
 pub struct Transaction {
-    /// In the order in which they joined, which is the order in which they commit.
+    /// The participants other than the first, in the order in which they joined and will commit.
     others: Vec<Participant>,
     /// The participant that answered last, unless the session's own connection did. SHOW WARNINGS and the like go there.
     last: Option<usize>,
@@ -50,9 +50,9 @@ pub struct Transaction {
     last_target: Option<Target>,
     characteristics: Characteristics,
     start: Start,
-    /// The router has begun it for one statement, and the client knows nothing of it.
+    /// The router began the transaction for one statement, without the client's knowledge.
     is_implicit: bool,
-    /// Where it has written, with `transaction_mode = 'single'`.
+    /// The replica set that the transaction has written to, with `transaction_mode = 'single'`.
     writer: Option<ReplicaSetName>,
     /// Counts the XA branches of the session, so that each has its own name.
     branches: u32,
@@ -64,7 +64,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Runs a request at the participant for its replica set, which joins the transaction first if it is new.
+    /// Runs a request on the participant for its replica set. A new participant joins the transaction first.
     pub async fn run(
         &mut self,
         worker: &Worker,
@@ -73,7 +73,7 @@ impl Transaction {
         request: &mut Request,
     ) -> Result<Summary, Failure> {
         let is_at_lock_holder = self.place_lock(worker, own, request)?;
-        // A lookup row without its owner changes no answer, so lookups do not count as a second writer.
+        // An orphaned lookup row changes no result, so writes to lookup tables do not count as a second writer.
         let is_single = own.common.variables.transaction_mode == Some(Mode::Single)
             && self.lookups == Lookups::Outside;
         if is_single {
@@ -121,7 +121,7 @@ impl Transaction {
         !self.others.is_empty() || self.leftovers.is_some()
     }
 
-    /// Without autocommit, a transaction can be open at further replica sets only.
+    /// Whether any participant has an open transaction. Without autocommit, the session's own connection may have none.
     #[must_use]
     pub fn has_open_part(&self, own: &State) -> bool {
         own.is_in_transaction() || self.others.iter().any(|it| it.state.is_in_transaction())
@@ -180,7 +180,7 @@ impl Transaction {
     /// After a commit: the lookup rows that can be deleted now.
     pub fn take_leftovers(&mut self, own: &State) -> Option<Box<Leftovers>> {
         if own.is_in_transaction() {
-            // The statement that committed has begun the next transaction, so the deletion waits for that one's commit.
+            // The committing statement began a new transaction, so the lookup rows are deleted after that one commits.
             self.leftovers.as_mut()?.commit();
             return None;
         }
@@ -198,7 +198,7 @@ impl Transaction {
         }
     }
 
-    /// Rolls back at the further replica sets, by releasing their connections.
+    /// Rolls back all participants but the first, by releasing their connections.
     pub fn release_others(&mut self, worker: &Worker) {
         for mut participant in self.others.drain(..) {
             settle::release(worker, &mut participant.state);
@@ -254,7 +254,7 @@ pub fn may_end(request: &Request) -> bool {
         || request.ends_transaction.is_some()
 }
 
-/// The replica set of the session's own connection, for an error.
+/// The name of the replica set of the session's own connection, for error messages.
 fn first_name(own: &State) -> String {
     let lease = own.lease.as_ref();
     lease.map_or_else(

@@ -87,7 +87,7 @@ pub fn load(path: &Path) -> Result<Vec<User>, UsersError> {
     parse(&text, &shown)
 }
 
-/// Reads the text of a users file; `path` is for the errors. All mistakes are reported at once.
+/// Parses a users file; `path` is only for error messages. All errors are reported together.
 pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
     let file: UsersFile = toml::from_str(text).map_err(|mut source| {
         // The error must not quote the line, which may hold a hash.
@@ -148,7 +148,7 @@ pub fn parse(text: &str, path: &str) -> Result<Vec<User>, UsersError> {
     }
 }
 
-/// The user that `password` makes, to be written to a users file.
+/// Creates a users file entry by hashing `password`.
 #[must_use]
 pub fn hash_password(name: &str, password: &[u8]) -> User {
     let hashes = DoubleHashes::of_password(password);
@@ -190,12 +190,12 @@ fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(bytes)
 }
 
-/// What a text needs.
+/// The rights that a query needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Needs {
-    /// In each keyspace that is meant.
+    /// The rights needed in each keyspace that the query uses.
     pub rights: Rights,
-    /// The right of an administrator everywhere, whatever is named.
+    /// The query needs the administrator right on all keyspaces, whichever it names.
     pub everywhere: bool,
 }
 
@@ -212,7 +212,7 @@ impl Needs {
     pub(crate) const WRITE: Self = Self::of(false, true, false);
     pub(crate) const READ_AND_WRITE: Self = Self::of(true, true, false);
     pub(crate) const DDL: Self = Self::of(false, false, true);
-    /// Everything there: nobody reads beforehand what is done.
+    /// The `admin` right, for statements whose effect the router does not analyze.
     pub(crate) const ADMIN: Self = Self {
         rights: Rights {
             admin: true,
@@ -220,7 +220,7 @@ impl Needs {
         },
         everywhere: false,
     };
-    /// Of what is not known.
+    /// The rights needed by a statement whose effect is unknown.
     pub(crate) const ALL: Self = Self::of(true, true, true);
 
     const fn of(read: bool, write: bool, ddl: bool) -> Self {
@@ -235,7 +235,7 @@ impl Needs {
         }
     }
 
-    /// What both need.
+    /// The union of both sets of needed rights.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
@@ -245,7 +245,7 @@ impl Needs {
     }
 }
 
-/// The users of this router alone, and how many connections each user has. Those that the coordinators keep stand in the snapshot.
+/// The users from this router's own file, and each user's connection count. The snapshot has the coordinators' users.
 #[derive(Debug)]
 pub struct Directory {
     own: ArcSwap<BTreeMap<String, Arc<Known>>>,
@@ -264,12 +264,12 @@ impl Directory {
         }
     }
 
-    /// Puts other users of this router in force, for connections that come from now on.
+    /// Replaces the users from this router's own file, for new connections.
     pub fn replace(&self, users: Vec<User>) {
         self.own.store(Arc::new(by_name(users)));
     }
 
-    /// Who has this name. The coordinators' word counts more than this router's own: what they take away is taken away.
+    /// Finds a user by name. The coordinators' user overrides the one in this router's file, so that revocations apply.
     #[must_use]
     pub fn find(&self, name: &[u8], snapshot: &RoutingSnapshot) -> Option<Arc<Known>> {
         let name = std::str::from_utf8(name).ok()?;
@@ -277,8 +277,8 @@ impl Directory {
         kept.or_else(|| self.own.load().get(name).cloned())
     }
 
-    /// Who a session of this name is, that logged in or was looked up as of `before`. Whom the coordinators dropped does not become the
-    /// user of the same name of this router, who may do everything.
+    /// Looks up a session's user again; `before` is the snapshot of the last lookup. A user dropped by the coordinators
+    /// does not fall back to the user of the same name in this router's file, who has all rights.
     #[must_use]
     pub fn renew(
         &self,
@@ -292,7 +292,7 @@ impl Directory {
         }
     }
 
-    /// A seat for one more connection of the user, if its limit allows that.
+    /// Counts one more connection of the user. `None` if the user's connection limit is reached.
     #[must_use]
     pub fn take_permit(&self, user: &Known) -> Option<UserPermit> {
         let mut taken = self.limits.lock();
@@ -312,7 +312,7 @@ impl Directory {
     }
 }
 
-/// What is compared with a login.
+/// The password hashes that a login is checked against.
 #[must_use]
 pub fn double_hashes(user: &Known) -> DoubleHashes {
     DoubleHashes {
@@ -321,7 +321,7 @@ pub fn double_hashes(user: &Known) -> DoubleHashes {
     }
 }
 
-/// The hashes of nobody, which take as long to refuse.
+/// Dummy hashes for an unknown user, so that refusing one takes as long as refusing a wrong password.
 pub const NOBODY: DoubleHashes = DoubleHashes {
     native: [0xA5; 20],
     sha2: [0xA5; 32],
@@ -332,7 +332,7 @@ fn by_name(users: Vec<User>) -> BTreeMap<String, Arc<Known>> {
     known(users).into_iter().map(named).collect()
 }
 
-/// Whoever stands in a router's own file was let in by whoever runs the host: everything is allowed.
+/// Converts the users of a router's own file. They get all rights, because the host's operator added them.
 #[must_use]
 pub fn known(users: Vec<User>) -> Vec<Arc<Known>> {
     let known = |user: User| {
@@ -353,13 +353,13 @@ pub fn known(users: Vec<User>) -> Vec<Arc<Known>> {
     users.into_iter().filter_map(known).collect()
 }
 
-/// Connections of each user; as many entries as there are users with one.
+/// The connection count of each user. Only users with a connection have an entry.
 #[derive(Debug, Default)]
 struct UserLimits {
     taken: Mutex<BTreeMap<String, UserUsage>>,
 }
 
-/// What one user has on this router.
+/// One user's connection count and rate limiter on this router.
 #[derive(Debug, Default)]
 struct UserUsage {
     count: u32,
@@ -372,12 +372,12 @@ impl UserLimits {
     }
 }
 
-/// One connection of a user, for as long as it lives.
+/// Counts one connection against its user's limit until it is dropped.
 #[derive(Debug)]
 pub struct UserPermit {
     limits: Arc<UserLimits>,
     name: String,
-    /// Of all connections of the user.
+    /// The rate limiter, shared by all connections of the user.
     pub pace: Arc<Pace>,
 }
 
@@ -399,7 +399,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn a_rendered_users_file_parses_to_the_same_users() {
         let users = vec![
             hash_password("app", b"secret"),
             hash_password("o'hara", b"x"),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn all_mistakes_at_once() {
+    fn all_errors_in_a_users_file_are_reported_together() {
         let text = "[[user]]\nname = ''\nnative = 'zz'\nsha2 = 'ab'\n";
         let message = parse(text, "users.toml").unwrap_err().to_string();
         for part in [
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_readable_file_is_refused() {
+    fn a_users_file_that_others_can_read_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("users.toml");
         std::fs::write(&path, render(&[hash_password("app", b"secret")]).unwrap()).unwrap();
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn the_coordinators_word_counts_more_than_the_file() {
+    fn a_user_from_the_coordinators_overrides_the_users_file() {
         let directory = Directory::new(vec![hash_password("app", b"old")]);
         let mut snapshot = RoutingSnapshot::default();
         assert!(opens(&directory, &snapshot, b"old"));
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_dropped_is_nobody() {
+    fn a_dropped_user_does_not_fall_back_to_the_users_file() {
         let directory = Directory::new(vec![hash_password("app", b"own")]);
         let nobody = RoutingSnapshot::default();
         let with = RoutingSnapshot {
@@ -504,12 +504,12 @@ mod tests {
     }
 
     #[test]
-    fn seats_are_counted_and_given_back() {
+    fn connections_count_against_the_users_limit_until_dropped() {
         let directory = Directory::new(Vec::new());
         let user = kept("app", b"x", Some(2));
         let (first, second) = (directory.take_permit(&user), directory.take_permit(&user));
         assert!(first.is_some() && second.is_some() && directory.take_permit(&user).is_none());
-        // A limit that was lifted meanwhile.
+        // The user's connection limit has been removed meanwhile.
         assert!(directory.take_permit(&kept("app", b"x", None)).is_some());
         drop(first);
         assert!(directory.take_permit(&user).is_some());

@@ -28,18 +28,18 @@ use self::server::{Mysqld, TestRouter};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Until buffers have their size.
+/// Statements to run before counting, so that buffers reach their final size.
 const WARM_UP: usize = 500;
 const STATEMENTS: usize = 1_000;
 const ROUNDS: usize = 5;
-/// What timers and the sweeping of the pool ask for meanwhile, in all.
+/// The total allocations allowed for timers and the pool's cleanup during the measurement.
 const BESIDES_MAX: usize = 40;
 
 /// Allocations of all threads while the same packets are answered again and again.
 fn count(client: &mut RawClient, command: &[u8]) -> usize {
     let mut repeater = Repeater::new(client, command);
     repeater.ask(WARM_UP);
-    // Every few seconds a sharded table's columns are read anew, which one of the rounds may meet.
+    // A sharded table's columns are reloaded every few seconds, which may add allocations to one of the rounds.
     let round = |_| {
         let region = Region::new(ALLOCATOR);
         repeater.ask(STATEMENTS);
@@ -49,9 +49,9 @@ fn count(client: &mut RawClient, command: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn statements_that_pass_ask_for_no_memory() {
+async fn forwarded_statements_allocate_no_memory() {
     let server = Mysqld::start().await;
-    // Spans are switched on, and nobody wants one.
+    // Tracing is on, but practically no statement is sampled.
     let collector = server.endpoint();
     let opened = spans::open(&collector, String::new(), &mut Registry::default());
     let (outlet, _delivery) = opened.unwrap();

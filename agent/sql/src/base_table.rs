@@ -5,10 +5,11 @@
 
 use std::{collections::BTreeSet, fmt::Display};
 
-/// Follows a table's name that has no other index hint. It concerns only GROUP BY, so it changes no other plan.
+/// An index hint for a table that has no other. It concerns only GROUP BY, so it changes no other plan.
 pub const NOT_A_VIEW: &str = "USE INDEX FOR GROUP BY ()";
 
-/// For statements that take no hint, such as INSERT. After it, nobody can replace these tables until the transaction ends.
+/// SQL that checks tables for statements without hints, such as INSERT. They cannot be replaced until the transaction
+/// ends.
 pub fn hold_tables(tables: impl IntoIterator<Item = impl Display>) -> String {
     // Under LOCK TABLES, a statement may name each table only once.
     let each = tables
@@ -20,7 +21,7 @@ pub fn hold_tables(tables: impl IntoIterator<Item = impl Display>) -> String {
     )
 }
 
-/// Whether a server's error says that [`NOT_A_VIEW`] has met a view.
+/// Whether a server's error means that [`NOT_A_VIEW`] was applied to a view.
 pub fn is_view_error(code: u16, message: &str) -> bool {
     /// MySQL's ER_KEY_DOES_NOT_EXITS.
     const NO_SUCH_KEY: u16 = 1176;

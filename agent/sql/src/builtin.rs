@@ -4,7 +4,7 @@
 
 macro_rules! names {
     ($($name:ident)*) => {
-        /// Sorted, in upper case.
+        /// The built-in names, sorted and in upper case.
         static NAMES: &[&str] = &[$(stringify!($name),)*];
     };
 }
@@ -64,10 +64,10 @@ names! {
     YEARWEEK
 }
 
-/// The longest name.
+/// An upper bound for the length of a built-in name.
 const LENGTH_MAX: usize = 40;
 
-/// Whether the server itself knows what `word (` means.
+/// Whether `word (` is built into MySQL, rather than a call of a stored or loadable function.
 pub fn is_builtin(word: &[u8]) -> bool {
     let mut upper = [0; LENGTH_MAX];
     let Some(upper) = upper.get_mut(..word.len()) else {
@@ -80,7 +80,7 @@ pub fn is_builtin(word: &[u8]) -> bool {
         .is_ok()
 }
 
-/// The first function in the text that has another value in each shard, even at the same time.
+/// The first function in the SQL that returns a different value in each shard, even at the same time.
 pub fn varying_function(sql: &[u8], options: &crate::LexOptions) -> Option<&'static str> {
     const VARYING: [&str; 6] = [
         "UUID",
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_sorted_and_fit() {
+    fn builtin_names_are_sorted_and_within_the_length_limit() {
         assert!(NAMES.is_sorted());
         assert!(NAMES.iter().all(|name| name.len() <= LENGTH_MAX));
         assert!(is_builtin(b"Group_Concat") && is_builtin(b"in"));

@@ -13,13 +13,13 @@ use crate::token::unquote;
 use crate::traits::Traits;
 use crate::unsupported::{self, Unsupported};
 
-/// A text that may not run, and so none of the others does.
+/// A statement that is not allowed in a schema change, so that none of the change runs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("nothing was run, because of statement {number} ({summary}): {reason}")]
 pub struct ChangeError {
-    /// From 1.
+    /// The statement's number, from 1.
     pub number: usize,
-    /// What it does, without its values.
+    /// A summary of the statement, without its literals.
     pub summary: String,
     pub reason: ChangeReason,
 }
@@ -48,7 +48,7 @@ pub enum ChangeReason {
     Unsupported(Unsupported),
 }
 
-/// Checks all texts of a change of `schema`. As in Vitess, the definition of a sequence table may be followed by the INSERT of its row.
+/// Checks all statements of a change of `schema`. As in Vitess, the INSERT of a new sequence table's row may follow it.
 pub fn check_change<'a>(
     texts: impl IntoIterator<Item = &'a str>,
     schema: &str,
@@ -74,7 +74,7 @@ pub fn check_change<'a>(
                 summary: String::from_utf8_lossy(&summarize(sql, &options)).into_owned(),
                 reason: reason.clone(),
             };
-            // Of all that is wrong with a dump, this says what it is.
+            // Report written rows before any other error, because they best explain what is wrong with a dump.
             if reason == ChangeReason::Rows {
                 return Err(error());
             }
@@ -94,7 +94,7 @@ fn reason(statement: &Statement, sql: &[u8], schema: &str) -> Option<ChangeReaso
             Unsupported::SetGlobal | Unsupported::SetProtected | Unsupported::SetOfDump => {
                 Some(ChangeReason::Settings)
             }
-            // Of this one schema, which `of_kind` has seen to.
+            // Allowed: `of_kind` has already checked that it alters this schema.
             Unsupported::AlterDatabase => None,
             other => Some(ChangeReason::Unsupported(other)),
         };
@@ -112,7 +112,7 @@ fn reason(statement: &Statement, sql: &[u8], schema: &str) -> Option<ChangeReaso
         .next()
 }
 
-/// What is wrong with a kind of statement, whatever else it says.
+/// Why a statement is refused because of its kind, if it is.
 fn of_kind(kind: &Kind, sql: &[u8], schema: &str) -> Option<ChangeReason> {
     let other = |name: &[u8]| (name != schema.as_bytes()).then(|| other_schema(name));
     match kind {
@@ -125,7 +125,7 @@ fn of_kind(kind: &Kind, sql: &[u8], schema: &str) -> Option<ChangeReason> {
         Kind::Empty
         | Kind::Ddl
         | Kind::AlterDatabase { name: None }
-        // Refused by its own name.
+        // These are refused elsewhere, with a more specific reason.
         | Kind::DropDatabase { .. }
         | Kind::Account
         | Kind::Administration
@@ -134,7 +134,7 @@ fn of_kind(kind: &Kind, sql: &[u8], schema: &str) -> Option<ChangeReason> {
         | Kind::Maintenance
         | Kind::Set(_)
         | Kind::SetTransaction { .. }
-        // Dumps hold them around their rows, also where a table has none.
+        // Dumps put these statements around a table's rows, even if it has none.
         | Kind::LockTables
         | Kind::UnlockTables
         | Kind::Begin(_)
@@ -148,14 +148,14 @@ fn other_schema(name: &[u8]) -> ChangeReason {
     ChangeReason::OtherSchema(String::from_utf8_lossy(name).into_owned())
 }
 
-/// How the server reads the next text.
+/// The lexer options for the next statement, after any change of `sql_mode` by this one.
 fn options_after(statement: &Statement, sql: &[u8], options: LexOptions) -> LexOptions {
     let Kind::Set(assignments) = &statement.kind else {
         return options;
     };
     let mode = assignments.iter().rfind(|it| it.name == b"sql_mode");
     match mode.map(|mode| unquote(mode.value.of(sql))) {
-        // What a dump has kept in a variable is what was there before.
+        // A dump uses a variable only to restore the earlier `sql_mode`.
         Some(value) if value.contains(&b'@') => LexOptions::default(),
         Some(value) => options.with_sql_mode(&value),
         None => options,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_refused_before_anything_runs() {
+    fn statements_other_than_ddl_and_dump_settings_are_refused() {
         use ChangeReason::{NoChange, OtherSchema, Rows, Settings, Several, Unsupported as Other};
         let stock = || OtherSchema("stock".to_owned());
         let cases = [
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_as_the_server_reads_them() {
+    fn a_change_of_sql_mode_applies_to_later_statements() {
         let quoted = ["SET sql_mode = 'ANSI_QUOTES'", "DROP TABLE \"stock\".\"a\""];
         assert_eq!(refused(&quoted), Some((2, other_schema(b"stock"))));
     }

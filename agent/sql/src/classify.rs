@@ -16,7 +16,7 @@ use crate::statement::{Kind, Statement};
 use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
-/// What the first words of a statement say.
+/// The kind and traits that follow from a statement's first words.
 pub(crate) struct Head {
     kind: Kind,
     traits: Traits,
@@ -47,7 +47,7 @@ pub fn classify(sql: &[u8], options: &LexOptions) -> Statement {
     classify_at(sql, 0, options)
 }
 
-/// Classifies every statement of a text, in order; at least one comes, if only an empty one.
+/// Classifies every statement of a text, in order. It yields at least one, which may be empty.
 pub fn statements<'a>(
     sql: &'a [u8],
     options: &'a LexOptions,

@@ -6,12 +6,12 @@ use crate::options::{ClientCharset, LexOptions};
 use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
-/// A token that is not trivia.
+/// A token other than whitespace or a comment.
 #[derive(Debug, Clone, Copy)]
 pub struct Item {
     pub kind: TokenKind,
     pub span: Span,
-    /// `Keyword::None` for all but words without quotes, and for every word before or behind a dot.
+    /// `Keyword::None` for anything but an unquoted word, and for a word next to a dot.
     pub keyword: Keyword,
     /// The byte of a symbol, else zero.
     pub symbol: u8,
@@ -23,7 +23,7 @@ pub struct Cursor<'a> {
     lexer: Lexer<'a>,
     after_dot: bool,
     ends_at_semicolon: bool,
-    /// What was passed that keeps it open what a server makes of the text.
+    /// The traits of the skipped tokens, such as a version comment whose meaning depends on the server.
     pub passed: Traits,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// From here to the next semicolon, and no further.
+    /// Limits the cursor to the tokens before the next semicolon.
     pub fn of_one_statement(self) -> Self {
         Cursor {
             ends_at_semicolon: true,

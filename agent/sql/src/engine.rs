@@ -9,10 +9,10 @@ use crate::splice::Splices;
 use crate::statement::Kind;
 use crate::token::Span;
 
-/// A text whose first statement is rewritten begins with it, so the process list and the binary log show why it differs from what the client sent.
+/// A comment put before a rewritten first statement, so that the process list and the binary log show why it changed.
 pub const WAS_MYISAM: &str = "/* vitrail: InnoDB in place of MyISAM */ ";
 
-/// The text with InnoDB. None if none of its statements is a CREATE or ALTER TABLE that names MyISAM.
+/// Replaces MyISAM by InnoDB. `None` if no statement is a CREATE or ALTER TABLE that names MyISAM.
 pub fn with_innodb(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
     let (mut splices, mut from) = (Splices::default(), 0);
     for statement in statements(sql, options) {
@@ -26,11 +26,11 @@ pub fn with_innodb(sql: &[u8], options: &LexOptions) -> Option<Vec<u8>> {
     (!splices.is_empty()).then(|| splices.apply(sql).bytes)
 }
 
-/// For the statement that begins at `from`. Empty if it stays as it is.
+/// The replacements for the statement that begins at `from`. Empty if it needs none.
 fn edits(sql: &[u8], from: usize, options: &LexOptions) -> Vec<(Span, &'static str)> {
     let items = Cursor::new(sql, from, options).of_one_statement().collect();
     let statement = DdlStatement::of_tokens(sql, items);
-    // A later statement may begin inside a versioned comment, where no other comment belongs.
+    // Mark only the first statement: a later one may begin inside a version comment, where comments cannot nest.
     let mut found = Vec::from_iter((from == 0).then_some((Span::new(0, 0), WAS_MYISAM)));
     let mut names_myisam = false;
     for option in statement.options().filter(|it| !it.is_of_partition) {
@@ -39,7 +39,7 @@ fn edits(sql: &[u8], from: usize, options: &LexOptions) -> Vec<(Span, &'static s
                 found.push((option.value.span, " InnoDB "));
                 names_myisam = statement.words().is(1, "TABLE");
             }
-            // InnoDB refuses it.
+            // InnoDB refuses ROW_FORMAT=FIXED.
             ("ROW_FORMAT", "fixed") => found.push((option.value.span, "DYNAMIC")),
             _ => {}
         }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_statements_of_a_text_stay() {
+    fn other_statements_of_a_multi_statement_query_are_unchanged() {
         let first = "ALTER TABLE u ROW_FORMAT=FIXED; UPDATE u SET engine = 'MyISAM';";
         let sql = format!("{first}ALTER TABLE t ENGINE=MyISAM");
         let text = with_innodb(sql.as_bytes(), &LexOptions::default()).unwrap();

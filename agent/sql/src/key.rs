@@ -7,11 +7,11 @@ use crate::options::LexOptions;
 use crate::statement::{Kind, Statement};
 use crate::token::{Token, TokenKind};
 
-/// Writes the key of `sql` behind what `key` already holds.
+/// Appends the key of `sql` to `key`.
 ///
-/// Constants become `?`; lists of constants in parentheses become `(?+)` however long, and rows of such lists `(?+)+`;
-/// comments go, optimizer hints stay; blanks between two words become one space. Letters keep their case. The lexing
-/// options are not part of the text: a cache must keep them beside it.
+/// Constants become `?`, parenthesized lists of constants of any length `(?+)`, and rows of such lists `(?+)+`.
+/// Comments are removed, but not optimizer hints. Whitespace between words becomes one space, and case is kept. The
+/// lexer options are not part of the key, so a cache must store them too.
 pub fn append_key(sql: &[u8], options: &LexOptions, key: &mut Vec<u8>) {
     let mut writer = Writer {
         start: key.len(),
@@ -55,7 +55,7 @@ pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
         let precedes_password = token.kind == TokenKind::Word
             && (ends_with(b"identified") || ends_with(b"password"))
             && *may_have_password;
-        // What follows an unclear token may be inside a string for the server.
+        // The server may read the text after an unclear token as part of a string.
         is_cut =
             precedes_password || token.kind == TokenKind::Unclear || writer.key.len() > length_max;
         if is_cut {
@@ -69,7 +69,7 @@ pub fn redact(sql: &[u8], options: &LexOptions, length_max: usize) -> String {
 
 struct Writer<'k> {
     key: &'k mut Vec<u8>,
-    /// Where this key begins: lists in front of it belong to another.
+    /// The offset at which this key begins. Lists before it belong to another key.
     start: usize,
     /// A space is needed before the next word.
     last_is_word: bool,
@@ -82,7 +82,7 @@ impl Writer<'_> {
         match token.kind {
             TokenKind::OptimizerHint => self.word(text),
             kind if kind.is_trivia() => return,
-            // Strings that stand side by side are one string.
+            // Adjacent strings are one string.
             TokenKind::Text if self.last_is_text => return,
             kind if kind.is_literal() => self.literal(),
             TokenKind::Symbol | TokenKind::Semicolon => self.symbol(text),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stood_there_before_is_no_part_of_a_list() {
+    fn existing_buffer_content_is_not_merged_into_a_list() {
         let cases: [(&[u8], &[u8]); 3] = [(b"(?,", b"1"), (b"(?+,", b"1"), (b"(?),(?", b")")];
         for (before, sql) in cases {
             let (mut key, mut both) = (Vec::new(), before.to_vec());

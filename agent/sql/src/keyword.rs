@@ -1,8 +1,8 @@
 //! The keywords that the classifier needs. Every other word is `Keyword::None`. This module has no grammar.
 
-/// Longer words are never keywords of ours.
+/// No keyword that the classifier knows is longer than this.
 const LENGTH_MAX: usize = 24;
-/// Shorter ones neither.
+/// No keyword that the classifier knows is shorter than this.
 const LENGTH_MIN: usize = 2;
 
 macro_rules! keywords {
@@ -69,7 +69,7 @@ keywords! {
 }
 
 impl Keyword {
-    /// Whether the name of a column may stand right behind it. Behind all others, a name with one dot is that of a table or routine.
+    /// Whether a column name may directly follow this keyword. After any other, `a.b` is a table or a routine.
     #[inline]
     pub fn precedes_column(self) -> bool {
         use Keyword as K;
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_words_in_any_case_and_nothing_else() {
+    fn keywords_match_in_any_case_and_other_words_do_not() {
         assert_eq!(keyword(b"Select"), Keyword::Select);
         assert_eq!(keyword(b"SQL_CALC_FOUND_ROWS"), Keyword::SqlCalcFoundRows);
         assert_eq!(keyword(b"selects"), Keyword::None);

@@ -5,7 +5,7 @@
 use crate::options::{ClientCharset, LexOptions};
 use crate::token::{Span, Token, TokenKind};
 
-/// Digits in the version number of a `/*!` comment: five, or six with a blank behind them.
+/// Digits in the version number of a `/*!` comment: five, or six if whitespace follows.
 const VERSION_DIGITS_MIN: usize = 5;
 const VERSION_DIGITS_MAX: usize = 6;
 
@@ -13,7 +13,7 @@ const SPACE: u8 = 1;
 const NAME: u8 = 2;
 const DIGIT: u8 = 4;
 
-/// What each byte may be part of, so that the inner loops are one load and one test.
+/// The character classes of each byte, so that the inner loops need only one load and one test.
 static CLASSES: [u8; 256] = classes();
 
 const fn classes() -> [u8; 256] {
@@ -36,7 +36,7 @@ fn is(byte: u8, class: u8) -> bool {
     CLASSES[byte as usize] & class != 0
 }
 
-/// An iterator over all tokens of a text, trivia included.
+/// An iterator over all tokens of a text, including whitespace and comments.
 #[derive(Debug, Clone)]
 pub struct Lexer<'a> {
     sql: &'a [u8],
@@ -67,12 +67,12 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Gives no more tokens.
+    /// Stops the lexer, so that it yields no more tokens.
     pub(crate) fn end(&mut self) {
         self.at = self.sql.len();
     }
 
-    /// Whether a dot and a name follow the last token: then that is a name as well, and no keyword.
+    /// Whether a dot and a name follow the last token, which is then an identifier and not a keyword.
     #[inline]
     pub(crate) fn qualifies(&self) -> bool {
         self.byte(self.at) == b'.' && self.is_name(self.byte(self.at + 1))
@@ -93,7 +93,7 @@ impl<'a> Lexer<'a> {
         at
     }
 
-    /// Whether the byte may stand in a name.
+    /// Whether the byte may be part of an unquoted name.
     #[inline]
     fn is_name(&self, byte: u8) -> bool {
         is(byte, NAME) && !self.options.charset.is_blank(byte)
@@ -153,7 +153,7 @@ impl<'a> Lexer<'a> {
         tag == Some(&b'$')
     }
 
-    /// Behind the closing quote of the string that starts at `start`.
+    /// The offset after the closing quote of the string that starts at `start`.
     fn string_end(&self, start: usize) -> usize {
         self.closing_quote(start, !self.options.no_backslash_escapes)
     }
@@ -170,7 +170,7 @@ impl<'a> Lexer<'a> {
             if byte >= 0x80 {
                 at += self.options.charset.character_length(&self.sql[at..]);
             } else if byte == b'\\' && backslash_escapes {
-                // One byte, also where that is the first of a character with two.
+                // A backslash escapes one byte, even if that is the first of a two-byte character.
                 at += 2;
             } else if byte != quote {
                 at += 1;
@@ -183,7 +183,7 @@ impl<'a> Lexer<'a> {
         self.sql.len()
     }
 
-    /// A number, unless it grows into a name: MySQL allows names that begin with a digit.
+    /// Lexes a number, or a name: MySQL allows names that begin with a digit.
     fn number(&self, start: usize) -> (TokenKind, usize) {
         if let Some(token) = self.prefixed_number(start) {
             return token;
@@ -194,7 +194,7 @@ impl<'a> Lexer<'a> {
             b'e' | b'E' if self.exponent_end(digits_end) > digits_end => {
                 (TokenKind::Number, self.exponent_end(digits_end))
             }
-            // Servers take the first byte behind the digits by itself.
+            // MySQL reads the first byte after the digits on its own, even if it starts a multi-byte character.
             following if self.is_name(following) => {
                 (TokenKind::Word, self.name_end(digits_end + 1))
             }
@@ -216,7 +216,7 @@ impl<'a> Lexer<'a> {
         (end > start + 2 && !self.is_name(self.byte(end))).then_some((kind, end))
     }
 
-    /// Of `1.5e` without an exponent a server drops everything, and the byte behind it loses its meaning.
+    /// Lexes a fraction. `1.5e` without an exponent is unclear: MySQL drops it, and the next byte loses its meaning.
     fn fraction(&self, dot: usize) -> (TokenKind, usize) {
         let digits_end = self.end_of(dot + 1, DIGIT);
         let end = self.exponent_end(digits_end);
@@ -226,7 +226,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Behind the exponent at `at`, or `at` when none stands there.
+    /// The offset after the exponent at `at`, or `at` if there is none.
     fn exponent_end(&self, at: usize) -> usize {
         if !matches!(self.byte(at), b'e' | b'E') {
             return at;
@@ -283,7 +283,7 @@ impl<'a> Lexer<'a> {
             return (TokenKind::Comment, self.line_end(start));
         }
         match charset {
-            // Some of these have control characters there.
+            // In some of these character sets, a non-ASCII byte may be a control character.
             ClientCharset::Latin if !byte.is_ascii() => (TokenKind::Unclear, start + 2),
             _ => (TokenKind::Symbol, start + 1),
         }
@@ -327,7 +327,7 @@ impl<'a> Lexer<'a> {
             && version < LexOptions::SERVER_VERSION_NEVER
             && !is(self.byte(digits_end), SPACE)
         {
-            // Newer servers take five of the digits, and the rest for code.
+            // Newer servers read five of the digits as the version, and the rest as SQL.
             return (TokenKind::Unclear, digits_end);
         }
         if version <= code_up_to {
@@ -346,7 +346,7 @@ impl<'a> Lexer<'a> {
             .map_or(self.sql.len(), |at| at + 2)
     }
 
-    /// Code for a newer server may hold comments of its own, one level deep.
+    /// The end of a version comment that is skipped. It may contain other comments, one level deep.
     fn skipped_comment_end(&self, from: usize) -> usize {
         let mut at = from;
         while at < self.sql.len() {

@@ -22,7 +22,7 @@ pub fn mask(sql: &[u8], options: &LexOptions, hash: &dyn Fn(&[u8]) -> u64) -> St
             syntax_end = span.end.max(syntax_end);
         }
         match token.kind {
-            // What follows may be inside a string for the server.
+            // The server may read the text after an unclear token as part of a string.
             TokenKind::Unclear => break,
             kind if kind.is_trivia() && masked.last().is_none_or(|it| *it == b' ') => {}
             kind if kind.is_trivia() => masked.push(b' '),
@@ -71,7 +71,7 @@ fn stand_in(
         true => string_value(text, options),
         false => text.into(),
     };
-    // Fits a signed INT. A number in quotes gets the same one as without them.
+    // The stand-in fits a signed INT. A number gets the same stand-in with or without quotes.
     let number = hash(&value) % i32::MAX as u64 + 1;
     let starts_like = |pattern: &[u8]| {
         let fits =

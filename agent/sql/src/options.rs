@@ -1,24 +1,24 @@
 //! The session settings that affect how SQL is tokenized. Plain data; never queries a server.
 
-/// The classes of client character sets whose text is read alike.
+/// The classes of client character sets that are tokenized in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum ClientCharset {
-    /// ASCII bytes stand for themselves, and no other byte for a blank: UTF-8, ascii and binary.
+    /// UTF-8, ascii and binary: ASCII bytes always mean ASCII characters, and no other byte is whitespace.
     #[default]
     AsciiSafe,
-    /// The same, but bytes that are valid UTF-8 mean other characters: euckr, gb2312, cp1251, ...
+    /// Like `AsciiSafe`, but bytes that are valid UTF-8 mean other characters: euckr, gb2312, cp1251, ...
     National,
-    // In these, a byte below 0x80 may be the second half of a character.
+    // In these character sets, a byte below 0x80 may be the second half of a character.
     Gbk,
     Gb18030,
     Big5,
     /// sjis and cp932.
     Sjis,
-    /// One byte for a character, and 0xA0 is a blank.
+    /// Single-byte character sets in which 0xA0 is whitespace.
     Latin,
-    /// One byte for a character, and 0xFF is a blank.
+    /// Single-byte character sets in which 0xFF is whitespace.
     Dos,
-    /// How a server reads it is not known: swe7, whose letters stand where ASCII has brackets, and whatever is new.
+    /// Character sets with unknown tokenization: swe7, which has letters in place of ASCII brackets, and any new ones.
     Other,
 }
 
@@ -54,7 +54,7 @@ impl ClientCharset {
         matches!(self, ClientCharset::AsciiSafe | ClientCharset::National)
     }
 
-    /// Whether a byte that is not ASCII is a blank.
+    /// Whether a non-ASCII byte is whitespace in this character set.
     #[inline]
     pub(crate) fn is_blank(self, byte: u8) -> bool {
         match self {
@@ -64,7 +64,7 @@ impl ClientCharset {
         }
     }
 
-    /// Whether a byte that is not ASCII goes on with the name of a user variable: servers read these names byte by byte.
+    /// Whether a non-ASCII byte continues the name of a user variable. MySQL reads these names byte by byte.
     pub(crate) fn continues_variable(self, byte: u8) -> bool {
         match self {
             ClientCharset::Gbk => byte > 0xA0,
@@ -73,7 +73,7 @@ impl ClientCharset {
         }
     }
 
-    /// Length in bytes of the character at the head of `bytes`; 1 where no multi-byte character stands.
+    /// The length in bytes of the first character of `bytes`; 1 if it is not a multi-byte character.
     #[inline]
     pub(crate) fn character_length(self, bytes: &[u8]) -> usize {
         let (lead, trail) = match (self, bytes) {
@@ -110,7 +110,7 @@ impl ClientCharset {
     }
 }
 
-/// How the text of one session is read. Part of every cache key: the same bytes mean different things under others.
+/// The session settings for tokenizing SQL. Part of every cache key, because they change what the same bytes mean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LexOptions {
     pub charset: ClientCharset,
@@ -118,26 +118,26 @@ pub struct LexOptions {
     pub ansi_quotes: bool,
     /// sql_mode NO_BACKSLASH_ESCAPES: a backslash in a string is a backslash.
     pub no_backslash_escapes: bool,
-    /// The server's version as MySQL counts it (8.4.3 is 80403): `/*!80500 ... */` is code from it on, a comment before.
-    /// `None`: any server of at least [`LexOptions::SERVER_VERSION_MIN`], perhaps several; a text whose meaning then is
-    /// open is [`crate::Traits::OPEN_VERSION_COMMENT`].
+    /// The server's version as a number (8.4.3 is 80403). `/*!80500 ... */` is code from that version on, else a
+    /// comment. `None`: any servers from [`LexOptions::SERVER_VERSION_MIN`] on; SQL whose meaning then depends on the
+    /// version gets [`crate::Traits::OPEN_VERSION_COMMENT`].
     pub server_version: Option<u32>,
 }
 
 impl LexOptions {
-    /// The oldest server that there may be.
+    /// The oldest supported MySQL version.
     pub const SERVER_VERSION_MIN: u32 = 80_026;
-    /// No server ever has this version: what is written for it is a comment everywhere.
+    /// A version that no server has, so that a version comment with it is always a comment.
     pub const SERVER_VERSION_NEVER: u32 = 999_999;
 
-    /// For the same text after [`crate::ddl::decode`].
+    /// The options for the same SQL after [`crate::ddl::decode`] has converted it to UTF-8.
     #[must_use]
     pub fn for_utf8(mut self) -> Self {
         self.charset = ClientCharset::AsciiSafe;
         self
     }
 
-    /// Reads what matters for lexing out of a `sql_mode` value, as the session tracker reports it.
+    /// Applies the flags of a `sql_mode` value that affect lexing. The value is as the session tracker reports it.
     #[must_use]
     pub fn with_sql_mode(mut self, sql_mode: &[u8]) -> Self {
         let has = |wanted: &[u8]| {

@@ -14,29 +14,29 @@ use crate::unsupported::{self, Unsupported};
 pub enum Plan {
     /// Send the bytes as they came to the one shard of the keyspace and relay the answer.
     Forward(Access),
-    /// Ends or opens a transaction; the bytes go to the connection that holds it, if any.
+    /// Ends or opens a transaction. The statement goes to the connection that holds the transaction, if any.
     Transaction(Transaction),
-    /// SET: forward, and keep the values once the server has said OK. The assignments stand in the statement.
+    /// SET: forward it, and record the values once the server has answered OK. The statement has the assignments.
     Set,
     /// SET of variables that only the router has.
     SetOfRouter,
-    /// USE: the session changes its keyspace; no server need be asked.
+    /// USE: the session changes its keyspace without contacting a server.
     Use,
-    /// CREATE DATABASE IF NOT EXISTS, as dumps begin: nothing is to be done if the keyspace is there.
+    /// CREATE DATABASE IF NOT EXISTS, with which dumps begin. It does nothing if the keyspace exists.
     ExpectKeyspace,
     /// SHOW DATABASES: the keyspaces, as the routing snapshot names them.
     ShowKeyspaces,
-    /// SHOW PROCESSLIST: the router's sessions; those of a server are the pool's connections.
+    /// SHOW PROCESSLIST: lists the router's sessions, because a server would list the pool's connections.
     ShowProcesslist { full: bool },
-    /// SHOW VITRAIL QUERIES: what ran at this router.
+    /// SHOW VITRAIL QUERIES: the statements that ran on this router.
     ShowQueries,
     /// SHOW VITRAIL SESSIONS: who is connected to this router, and what each holds.
     ShowSessions,
-    /// SHOW GRANTS: what the client's user may do; servers know one account for all of them.
+    /// SHOW GRANTS: the rights of the client's user, not those of the router's account on a server.
     ShowGrants,
     /// VEXPLAIN: explain the plan of the statement that starts at byte `from`.
     Vexplain { from: usize },
-    /// KILL: the router's own connection numbers are meant.
+    /// KILL: the id is that of a session on the router, not of a server connection.
     Kill(Kill),
     /// Answer with this error and touch no server.
     Refuse(Unsupported),
@@ -49,8 +49,7 @@ pub enum Access {
     Read,
     /// The primary only. On a `@replica` target the server's own read-only error is the answer.
     Write,
-    /// The connection that the session used last: locks, prepared statements and diagnostics live there. Where there is
-    /// none, as for `Write`.
+    /// The session's last connection, with its locks, prepared statements and diagnostics. Without one, as `Write`.
     Affine,
 }
 
@@ -112,7 +111,7 @@ fn access(statement: &Statement) -> Access {
     }
 }
 
-/// Whether it is a variable that only the router has, by its name.
+/// Whether the assignment sets a variable that only the router has.
 #[must_use]
 pub fn is_of_router(assignment: &Assignment) -> bool {
     let name = assignment.name.as_slice();

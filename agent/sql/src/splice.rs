@@ -4,19 +4,19 @@ use std::cmp::Reverse;
 
 use crate::token::Span;
 
-/// A place in a text for rows that another server has.
+/// A position in SQL text at which rows fetched from another server are inserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hole {
     pub at: usize,
-    /// Which of the plan's fetches has them.
+    /// The index of the plan's fetch that supplies the rows.
     pub fetch: usize,
 }
 
-/// SQL, perhaps with rows missing.
+/// SQL text, possibly with holes for rows that are fetched later.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Text {
     pub bytes: Vec<u8>,
-    /// In the order of the text.
+    /// The holes, in the order of the text.
     pub holes: Vec<Hole>,
 }
 
@@ -69,7 +69,7 @@ impl<T: Into<Vec<u8>>> From<T> for Text {
 pub struct Splices(Vec<(Span, Text)>);
 
 impl Splices {
-    /// In place of what stands there; nothing may be replaced twice.
+    /// Replaces a span by `text`. No part of the SQL may be replaced twice.
     pub fn replace(&mut self, span: Span, text: impl Into<Text>) {
         self.0.push((span, text.into()));
     }
@@ -84,7 +84,7 @@ impl Splices {
         self.replace(Span::new(at, at), text);
     }
 
-    /// Whether something between these places is replaced.
+    /// Whether any replacement lies within `span`.
     pub fn touch(&self, span: Span) -> bool {
         let mut spans = self.0.iter().map(|(span, _)| span);
         spans.any(|it| it.start >= span.start && it.end <= span.end)
@@ -106,12 +106,12 @@ impl Splices {
         self.within(sql, Span::new(0, sql.len()))
     }
 
-    /// A part of the text, with what is replaced in it.
+    /// A part of the SQL, with the replacements inside it applied.
     pub fn within(&self, sql: &[u8], part: Span) -> Text {
         let splices = self.0.iter();
         let inside = splices.filter(|(it, _)| it.start >= part.start && it.end <= part.end);
         let mut inside: Vec<_> = inside.collect();
-        // What is put in comes first, then the longest of what is replaced: the others lie inside of it.
+        // At one position, insertions come first, then the longest replacement, which contains the shorter ones.
         inside.sort_by_key(|(span, _)| (span.start, span.end > span.start, Reverse(span.end)));
         let (mut at, mut length) = (part.start, 0);
         inside.retain(|(span, with)| {
@@ -123,7 +123,7 @@ impl Splices {
             is_outermost
         });
         let mut text = Text::default();
-        // Exactly, because each shard's part of a large INSERT is much shorter than the whole.
+        // Reserve the exact size, because each shard's part of a large INSERT is much shorter than the whole.
         text.bytes.reserve(length + part.end - at);
         let mut at = part.start;
         for (span, with) in inside {
@@ -154,12 +154,12 @@ pub fn push_quoted(name: &[u8], text: &mut Vec<u8>) {
     text.push(b'`');
 }
 
-/// The same of a name that a server told.
+/// Like [`quoted`], for a UTF-8 name such as one that a server returned.
 pub fn quoted_name(name: &str) -> String {
     String::from_utf8_lossy(&quoted(name.as_bytes())).into_owned()
 }
 
-/// `schema`.`table`
+/// The qualified name `schema`.`table`, with both parts in backticks.
 pub fn qualified(schema: &str, table: &[u8]) -> Vec<u8> {
     [&quoted(schema.as_bytes())[..], b".", &quoted(table)].concat()
 }

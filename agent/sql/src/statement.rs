@@ -4,23 +4,23 @@
 use crate::token::Span;
 use crate::traits::Traits;
 
-/// One statement of a text.
+/// One classified statement of a query, which may contain several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
     /// From the statement's first meaningful byte up to its `;` or the end of the text.
     pub span: Span,
     pub kind: Kind,
     pub traits: Traits,
-    /// The schema names written in front of tables and routines (`shop`.`product`), in the order of the text. Cut from the
-    /// text by their ranges, they can be replaced by the schema's real name.
+    /// The schema names that qualify tables and routines (`shop`.`product`), in the order of the text. They are spans,
+    /// so that they can be replaced by the schema's real name.
     pub schemas: Vec<Span>,
-    /// Where the next statement of the same text begins to be looked for; `None` when nothing but comments follows.
+    /// The offset from which to look for the next statement; `None` if only comments follow.
     pub rest: Option<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing to run: the server answers a comment with OK, and a text without even that with error 1065.
+    /// No statement. MySQL answers OK if there is a comment, and error 1065 if there is nothing at all.
     Empty,
     /// SELECT, TABLE, VALUES, WITH ... SELECT, in parentheses or not.
     Select,
@@ -76,7 +76,7 @@ pub enum Kind {
         database: Span,
     },
     Show(Show),
-    /// VEXPLAIN: the statement behind it begins there.
+    /// VEXPLAIN. The statement to explain begins at byte `from`.
     Vexplain {
         from: usize,
     },
@@ -84,7 +84,7 @@ pub enum Kind {
     Explain {
         analyze: bool,
     },
-    /// EXPLAIN FOR CONNECTION: of what another session runs.
+    /// EXPLAIN FOR CONNECTION, which explains another session's statement.
     ExplainConnection,
     Prepare {
         name: Span,
@@ -102,11 +102,11 @@ pub enum Kind {
     Kill(Kill),
     Flush(Flush),
 
-    /// CREATE USER, GRANT, SET PASSWORD, SET ROLE and their kin.
+    /// CREATE USER, GRANT, SET PASSWORD, SET ROLE and similar statements.
     Account,
     /// Statements of the server's operator: replication, plugins, shutdown, tablespaces, binary logs.
     Administration,
-    /// Not recognised; the server says what it is.
+    /// Not recognised; the server decides whether it is valid.
     Other,
 }
 
@@ -177,7 +177,7 @@ pub enum Show {
     VitrailQueries,
     /// SHOW VITRAIL SESSIONS
     VitrailSessions,
-    /// SHOW GRANTS of the user itself
+    /// SHOW GRANTS for the session's own user
     Grants,
     Other,
 }
@@ -187,7 +187,7 @@ pub enum Show {
 pub struct Kill {
     /// The whole connection, not only its running statement.
     pub connection: bool,
-    /// `None` when an expression stands there.
+    /// `None` if the id is an expression.
     pub id: Option<u64>,
 }
 
@@ -200,7 +200,7 @@ pub enum Flush {
 }
 
 impl Kind {
-    /// Whether its expressions are computed when it runs. Those of a definition are stored for later.
+    /// Whether the statement evaluates its expressions when it runs. DDL stores them for later.
     pub fn computes_now(&self) -> bool {
         matches!(
             self,
@@ -217,10 +217,10 @@ impl Kind {
 }
 
 impl Statement {
-    /// Whether any replica could answer: nothing is written, nothing locked, no state of the session left behind.
+    /// Whether any replica could run the statement: it writes nothing, locks nothing and leaves no session state.
     ///
-    /// What the session did before may still forbid it; see [`Traits::DEPENDS_ON_PREVIOUS`]. A view whose definition
-    /// calls a function that writes cannot be told from a table.
+    /// The session's earlier statements may still forbid that; see [`Traits::DEPENDS_ON_PREVIOUS`]. A view that calls a
+    /// writing function cannot be distinguished from a table.
     pub fn is_read_only(&self) -> bool {
         let is_reading_kind = match &self.kind {
             Kind::Empty | Kind::Select | Kind::Do | Kind::Show(_) | Kind::Explain { .. } => true,

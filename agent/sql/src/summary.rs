@@ -5,19 +5,19 @@ use crate::lexer::Lexer;
 use crate::options::LexOptions;
 use crate::token::{Token, TokenKind};
 
-/// Words beyond it are left out.
+/// The most bytes in a summary. Later words are left out.
 const LENGTH_MAX: usize = 255;
 
-/// What is known of the part of a text between two parentheses.
+/// The summarizer's state for one level of parentheses.
 #[derive(Default)]
 struct Level {
-    /// FROM names tables here, and not a part of a function's argument.
+    /// At this level FROM introduces tables, and is not part of a function's arguments.
     is_query: bool,
-    /// Behind a comma comes another table.
+    /// A comma at this level is followed by another table.
     is_list: bool,
 }
 
-/// The operations of `sql` and what they are applied to, in the order of the text and as they are written there.
+/// The operations of `sql` and their targets, in the order and spelling of the text.
 #[must_use]
 pub fn summarize(sql: &[u8], options: &LexOptions) -> Vec<u8> {
     let mut writer = Writer {
@@ -37,7 +37,7 @@ pub fn summarize(sql: &[u8], options: &LexOptions) -> Vec<u8> {
 struct Writer<'a> {
     sql: &'a [u8],
     summary: Vec<u8>,
-    /// Those around the present one.
+    /// The enclosing levels of parentheses.
     levels: Vec<Level>,
     level: Level,
     /// A statement begins here.
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_and_their_targets() {
+    fn a_summary_lists_operations_and_their_targets() {
         let long = format!("SELECT 1 FROM {}", vec!["a_table"; 100].join(", "));
         for (sql, expected) in [
             ("", ""),

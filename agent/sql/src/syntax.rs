@@ -42,27 +42,27 @@ pub use tree::Tree;
 
 use crate::options::LexOptions;
 
-/// Parentheses, subqueries and prefixes inside of each other. Servers take more; nobody writes them.
+/// The deepest nesting of parentheses, subqueries and prefix operators. MySQL allows more, but real SQL needs less.
 pub const NESTING_MAX: usize = 100;
-/// Nodes on the way from the root to a leaf, so that trees can be walked by functions that call themselves.
+/// The most nodes from the root to a leaf, so that recursive functions can walk a tree.
 pub const HEIGHT_MAX: usize = 500;
 
-/// Words, values and signs. The tree and the tokens take about 30 bytes for each.
+/// The most tokens in a statement. Each takes about 30 bytes, including its share of the tree.
 pub const TOKENS_MAX: usize = 16_000_000;
-/// Larger statements grow their arrays as they need: their length says little, because one literal may fill it.
+/// The most array entries reserved in advance. A long statement may have few tokens, because one literal can fill it.
 const RESERVED_MAX: usize = 4_096;
 
-/// Tables in one FROM: what MySQL allows, parentheses counted.
+/// The most tables in one FROM clause, including those in parentheses. It is MySQL's limit.
 pub const TABLES_MAX: usize = 61;
 
-/// What `sql_mode` changes in the grouping of operators, and in what is written.
+/// The `sql_mode` flags that change operator precedence or inserted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Modes {
     /// PIPES_AS_CONCAT: `||` concatenates.
     pub pipes_as_concat: bool,
     /// HIGH_NOT_PRECEDENCE: `NOT a = b` is `(NOT a) = b`.
     pub high_not_precedence: bool,
-    /// NO_AUTO_VALUE_ON_ZERO: a 0 that is inserted is one.
+    /// NO_AUTO_VALUE_ON_ZERO: an inserted 0 is stored, and generates no AUTO_INCREMENT value.
     pub zero_is_a_value: bool,
 }
 
@@ -87,7 +87,7 @@ pub fn parse(sql: &[u8], options: &LexOptions, modes: Modes) -> Result<Tree, Syn
     parse_from(sql, 0, options, modes)
 }
 
-/// Parses the statement that begins at `offset`; its ranges count from the start of the text all the same.
+/// Parses the statement that begins at `offset`. Its spans still count from the start of `sql`.
 pub fn parse_from(
     sql: &[u8],
     offset: usize,

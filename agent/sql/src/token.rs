@@ -32,7 +32,7 @@ impl Span {
     }
 }
 
-/// Removes the quotes of a name or simple string and halves the doubled ones; text without quotes comes back as it is.
+/// Removes the quotes of a name or simple string, and undoes doubled quotes. Unquoted text is returned unchanged.
 pub fn unquote(text: &[u8]) -> Cow<'_, [u8]> {
     let [quote @ (b'`' | b'"' | b'\''), inner @ .., last] = text else {
         return Cow::Borrowed(text);
@@ -54,7 +54,7 @@ pub fn unquote(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(plain)
 }
 
-/// The value of a string as it stands in a text, with its quotes.
+/// The value of a string literal. `text` includes its quotes.
 pub fn string_value<'a>(text: &'a [u8], options: &LexOptions) -> Cow<'a, [u8]> {
     let text = text.strip_prefix(b"N").unwrap_or(text);
     let text = text.strip_prefix(b"n").unwrap_or(text);
@@ -75,7 +75,7 @@ pub fn string_value<'a>(text: &'a [u8], options: &LexOptions) -> Cow<'a, [u8]> {
                 Some(b'r') => value.push(b'\r'),
                 Some(b't') => value.push(b'\t'),
                 Some(b'Z') => value.push(26),
-                // They stay as they are, for LIKE.
+                // `\%` and `\_` keep their backslash, for LIKE.
                 Some(wildcard @ (b'%' | b'_')) => value.extend([b'\\', wildcard]),
                 Some(other) => value.push(other),
                 None => {}
@@ -110,9 +110,9 @@ pub enum TokenKind {
     VersionCommentOpen,
     /// A whole `/*!NNNNN ... */` that some servers run and others do not.
     OpenVersionComment,
-    /// What servers read in several ways, or in one that lets the text behind it mean something else.
+    /// Text that servers read in different ways, or that changes the meaning of the text after it.
     Unclear,
-    /// The `*/` that ends such code.
+    /// The `*/` that ends a version comment whose content is code.
     VersionCommentClose,
     /// `/*+ ... */`
     OptimizerHint,
@@ -120,7 +120,7 @@ pub enum TokenKind {
     Word,
     /// A name in backticks, or in double quotes under ANSI_QUOTES.
     QuotedName,
-    /// A string, with the N of a national one.
+    /// A string literal, including the N prefix of a national string.
     Text,
     Number,
     /// `0xFF`, `x'FF'`

@@ -8,7 +8,7 @@ use crate::token::{Span, TokenKind};
 
 /// How long a `traceparent` is; one of a later version may be longer.
 pub const TRACEPARENT_LENGTH: usize = 55;
-/// As sqlcommenter writes it.
+/// The start of the trace context in a comment, as sqlcommenter writes it.
 const KEY: &[u8] = b"traceparent='";
 /// Longer comments are not searched.
 const COMMENT_LENGTH_MAX: usize = 1_024;
@@ -22,7 +22,7 @@ pub struct TraceParent {
 }
 
 impl TraceParent {
-    /// Reads `00-trace-span-flags`. `None`: it is not one.
+    /// Parses `00-trace-span-flags`. `None` if the text is not a valid `traceparent`.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (head, more) = text.split_first_chunk::<TRACEPARENT_LENGTH>()?;
@@ -53,10 +53,10 @@ impl TraceParent {
     }
 }
 
-/// Finds a `traceparent` in the comment that ends `sql`, or else in the one that begins it, and says at which byte it begins.
+/// Finds a `traceparent` in the comment that ends `sql`, or else in the one that begins it. Also returns its offset.
 ///
-/// Comments elsewhere are not looked for: most texts have none, and are told from the others by their first and last bytes. One
-/// that is sampled certainly stands in a comment; of one that is not, no more is known than that it looks so.
+/// Other comments are ignored, so most SQL is ruled out by its first and last bytes. Only a sampled `traceparent` is
+/// verified to be inside a real comment.
 #[must_use]
 pub fn find_traceparent(sql: &[u8], options: &LexOptions) -> Option<(TraceParent, usize)> {
     let comments = [last_comment(sql), first_comment(sql)];
@@ -92,7 +92,7 @@ fn first_comment(sql: &[u8]) -> Option<Span> {
 fn value_in(comment: Span, sql: &[u8]) -> Option<(TraceParent, usize)> {
     let text = comment.of(sql);
     let key = text.windows(KEY.len()).position(|part| part == KEY)?;
-    // Behind these it is the end of another name.
+    // After one of these bytes, `traceparent` is only the end of a longer key.
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.%".contains(byte);
     if text[..key].last().is_some_and(is_part) {
         return None;
@@ -103,13 +103,13 @@ fn value_in(comment: Span, sql: &[u8]) -> Option<(TraceParent, usize)> {
     Some((parent, comment.start + key + KEY.len()))
 }
 
-/// A string may hold what looks like a comment, and `/*!` opens code.
+/// Whether `at` is inside a real comment: a string may contain what looks like one, and `/*!` opens code.
 fn is_comment(sql: &[u8], at: usize, options: &LexOptions) -> bool {
     let token = Lexer::new(sql, options).find(|token| token.span.end > at);
     token.is_some_and(|token| token.kind == TokenKind::Comment)
 }
 
-/// The bytes that so many digits stand for; small letters alone, as the standard wants them.
+/// Decodes hexadecimal digits. Only lowercase is accepted, as the standard requires.
 fn bytes_of<const N: usize>(digits: &[u8]) -> Option<[u8; N]> {
     let value = |digit: u8| match digit {
         b'0'..=b'9' => Some(digit - b'0'),
@@ -139,7 +139,7 @@ mod tests {
     const PASSED_OVER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
 
     #[test]
-    fn a_parent_is_read_and_written() {
+    fn a_traceparent_is_parsed_and_formatted() {
         let parent = TraceParent::parse(SAMPLED.as_bytes()).unwrap();
         assert_eq!(parent.trace_id[..3], [0x0a, 0xf7, 0x65]);
         assert_eq!(parent.span_id[7], 0x31);
@@ -148,7 +148,7 @@ mod tests {
         let other = TraceParent::parse(PASSED_OVER.as_bytes()).unwrap();
         assert!(!other.is_sampled);
         assert_eq!(&other.to_text(), PASSED_OVER.as_bytes());
-        // A later version may say more.
+        // A later version of the format may append more fields.
         let later = SAMPLED.replacen("00", "01", 1);
         for text in [later.clone(), format!("{later}-more")] {
             assert_eq!(TraceParent::parse(text.as_bytes()), Some(parent), "{text}");
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_parent() {
+    fn a_malformed_traceparent_is_rejected() {
         for text in [
             String::new(),
             SAMPLED[1..].to_owned(),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_is_found_in_the_first_and_last_comment() {
+    fn a_traceparent_is_found_in_a_leading_or_trailing_comment() {
         for text in [
             "SELECT 1 /*traceparent='P'*/",
             "SELECT '/*' /*action='a%20b',traceparent='P',tracestate='c'*/ ;\n",
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_comment_has_no_parent() {
+    fn a_traceparent_outside_a_real_comment_is_ignored() {
         for text in [
             "SELECT 1",
             "",

@@ -33,7 +33,7 @@ traits! {
     TABLE_LOCK = 7 "table_lock",
     SQL_CALC_FOUND_ROWS = 8 "sql_calc_found_rows",
     HANDLER = 9 "handler",
-    /// XA START and XA END: the transaction is that of this connection
+    /// XA START and XA END: the transaction is bound to this connection
     XA = 10 "xa",
     /// PREPARE and EXECUTE as SQL text
     TEXT_PREPARE = 11 "text_prepare",
@@ -51,41 +51,41 @@ traits! {
     IMPLICIT_COMMIT = 18 "implicit_commit",
     /// CONNECTION_ID(): the backend's number, not the client's
     CONNECTION_ID = 19 "connection_id",
-    /// `?` stands in the text
+    /// The SQL contains a `?` placeholder
     PLACEHOLDER = 20 "placeholder",
     /// EXPLAIN of a statement that writes
     WRITING_INSIDE = 21 "writing_inside",
-    /// A function is called that is not MySQL's own: what it does and leaves in the session, only its body tells.
+    /// Calls a function that is not built in, whose effects and session state are unknown to the router.
     STORED_FUNCTION = 22 "stored_function",
-    /// A `/*!NNNNN ... */` that some of the servers run and others do not: what the text does is not known
+    /// Has a `/*!NNNNN ... */` that only some of the servers would run, so its effect is unknown
     OPEN_VERSION_COMMENT = 23 "open_version_comment",
-    /// CALL, EXECUTE, SET autocommit, XA: it may have committed what only its effects tell
+    /// CALL, EXECUTE, SET autocommit, XA: may commit the transaction, which the SQL alone does not show
     MAY_COMMIT = 24 "may_commit",
-    /// CALL: what it leaves in the session, only its body tells.
+    /// CALL: the procedure may leave session state that is unknown to the router.
     PROCEDURE = 25 "procedure",
-    /// A server may read the text in another way than this crate does
+    /// A server may parse the SQL differently from this crate
     UNCLEAR = 26 "unclear",
-    /// IS_FREE_LOCK(), IS_USED_LOCK(), RELEASE_LOCK(): only the server knows where GET_LOCK() ran
+    /// IS_FREE_LOCK(), IS_USED_LOCK(), RELEASE_LOCK(): must run on the server where GET_LOCK() ran
     ASKS_FOR_LOCK = 28 "asks_for_lock",
-    /// A table gets another engine than InnoDB
+    /// Gives a table a storage engine other than InnoDB
     OTHER_ENGINE = 29 "other_engine",
     /// XA PREPARE: any connection may end the transaction now, on newer servers also while this one is open
     XA_PREPARED = 30 "xa_prepared",
     /// XA COMMIT, XA ROLLBACK
     XA_OVER = 31 "xa_over",
-    /// A procedure that prepares statements while it runs: what these do, nobody reads beforehand.
+    /// Defines a procedure that uses PREPARE, whose statements cannot be checked beforehand.
     PREPARES_INSIDE = 32 "prepares_inside",
     /// A comment begins with `/*vt+`.
     DIRECTIVES = 33 "directives",
     /// `SELECT NEXT 5 VALUES FROM sequence`, and nothing else
     NEXT_VALUES = 34 "next_values",
-    /// USER(), CURRENT_USER and their synonyms: a server names the router's host.
+    /// USER(), CURRENT_USER and their synonyms, for which a server would return the router's host.
     USER_NAME = 35 "user_name",
-    /// SHOW STATUS: some rows tell of the client's own connection. Only a router that gets it alone sets this.
+    /// SHOW STATUS, some of whose rows describe the client's connection. The router sets this for one statement only.
     STATUS = 36 "status",
-    /// It names the user variable by which a replica says that it acknowledges writes
+    /// Names the user variable with which a replica registers for semi-sync acknowledgements
     ACKER_VARIABLE = 47 "acker_variable",
-    /// It has too many assignments or names of schemas, so not all of them are listed.
+    /// The statement has too many assignments or schema names, so not all of them are listed.
     TOO_LARGE = 48 "too_large",
 }
 
@@ -114,23 +114,23 @@ impl Traits {
         Self::LAST_INSERT_ID.0 | Self::ROW_COUNT.0 | Self::FOUND_ROWS.0 | Self::DIAGNOSTICS.0,
     );
 
-    /// What ends or goes on with a transaction that has a name. Servers take it although they are read-only.
+    /// The traits of XA statements. Servers accept these statements even when they are read-only.
     pub const OF_XA: Traits = Traits(Self::XA.0 | Self::XA_PREPARED.0 | Self::XA_OVER.0);
 
-    /// It asks how many rows the statement before it read or changed.
+    /// The statement asks how many rows the previous one read or changed.
     pub const COUNTS: Traits = Traits(Self::ROW_COUNT.0 | Self::FOUND_ROWS.0);
 
-    /// It asks what a server knows of the statement before it alone: any other in between takes its place, one of the router's own too.
+    /// The statement asks about the previous one on its connection. Any in between, even the router's, spoils that.
     pub const ASKS_BACK: Traits = Traits(Self::COUNTS.0 | Self::DIAGNOSTICS.0);
 
-    /// It reads or assigns one.
+    /// The statement reads or assigns a user variable.
     pub const USER_VARIABLES: Traits =
         Traits(Self::READS_USER_VARIABLE.0 | Self::ASSIGNS_USER_VARIABLE.0);
 
-    /// It asks who the client is, which only the router knows.
+    /// The statement asks for the client's user or connection id, which only the router knows.
     pub const IDENTITY: Traits = Traits(Self::CONNECTION_ID.0 | Self::USER_NAME.0);
 
-    /// What makes a SELECT more than a read.
+    /// The traits that make a SELECT more than a plain read.
     pub(crate) const NOT_READ_ONLY: Traits =
         Traits(Self::PINS.0 | Self::LOCKING_READ.0 | Self::INTO_FILE.0 | Self::WRITING_INSIDE.0);
 

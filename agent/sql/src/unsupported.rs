@@ -40,7 +40,7 @@ unsupported! {
         and after the version number of /*!, and nest no query in more than 63 parentheses"),
     TooLarge(1235, b"42000",
         "The router accepts at most 100,000 assignments in one SET, and 1,000,000 names with a database in one statement; split it"),
-    /// The server would read a file of its own host under the router's account.
+    /// LOAD DATA without LOCAL: the server would read a file on its own host, with the router's account.
     LoadDataInfile(1227, b"42000",
         "The router does not let clients read files of a database host; use LOAD DATA LOCAL"),
     IntoFile(1227, b"42000",
@@ -58,19 +58,19 @@ unsupported! {
         "The router does not let clients administer a database host; the agents do that: see vtctl help"),
     FlushServer(1227, b"42000",
         "The router does not support this FLUSH; leave it out: the agents administer the database hosts, and privileges take effect without it"),
-    /// No user's account at a server has the right, so advice to grant one would not help. mysqldump sends it by default.
+    /// No user's server account has this privilege, so the message suggests no grant. mysqldump sends it by default.
     FlushTables(1227, b"42000",
         "The router does not support FLUSH TABLES, whatever privileges the user has; run mysqldump with --single-transaction \
         --set-gtid-purged=OFF, and without --source-data, --lock-all-tables and --flush-logs"),
     LockInstance(1227, b"42000",
         "The router does not support LOCK INSTANCE; dump a keyspace with mysqldump --single-transaction"),
-    /// CLONE copies the rows of InnoDB alone, so a server that was copied lacks all others.
+    /// CLONE copies only InnoDB rows, so a cloned server would lack those of other engines.
     Engine(3161, b"HY000",
         "The router allows only InnoDB tables: a clone of the server would lack the rows of other engines; leave ENGINE out, or create \
         a temporary table"),
     SetGlobal(1227, b"42000",
         "The router does not let clients set global variables; the agents manage each server's configuration"),
-    /// mysqldump writes both lines by default for a server with GTIDs.
+    /// By default, mysqldump sets both `SQL_LOG_BIN` and `GTID_PURGED` for a server with GTIDs.
     SetOfDump(1227, b"42000",
         "The router does not let clients set sql_log_bin or gtid_purged: replicas would lack the rows; load a dump \
         with: vtctl keyspace import NAME FILE"),

@@ -23,9 +23,9 @@ pub enum Form {
     Bytes,
     /// In UTF-8, which is what vindexes take.
     Text,
-    /// For a column in this character set, which may have characters that do not come back from UTF-8. A text with those keeps its bytes.
+    /// Text for a column in this character set. If it would not survive a round trip through UTF-8, its bytes are kept.
     TextFor(String),
-    /// With `character_set_results = binary`, a server describes a text as bytes. Only the value tells which it is.
+    /// Bytes or text. With `character_set_results = binary`, a server describes text as bytes, so the value must tell.
     BytesOr(Box<Form>),
     Date,
     Time,
@@ -34,7 +34,7 @@ pub enum Form {
     Json,
 }
 
-/// A value that was read.
+/// A value that was read from a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value<'a> {
     Null,
@@ -46,12 +46,12 @@ pub enum Value<'a> {
         charset: &'a str,
         bytes: &'a [u8],
     },
-    /// The keyword of its literal, and its text.
+    /// A date or time: the keyword of its literal, such as DATE, and its text.
     Temporal(&'static str, &'a str),
     Json(Document),
 }
 
-/// Why a value cannot be carried.
+/// Why a value cannot be copied exactly.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Inexact {
     #[error("a value that is longer than max_allowed_packet; raise that variable")]
@@ -74,17 +74,17 @@ pub enum Inexact {
     Unreadable,
 }
 
-/// What is read begins with one of these. SQL's NULL is read as no bytes, because a server answers NULL for a string that is too long.
+/// The tag bytes that begin a value. NULL is read as an empty string, as servers return NULL for too long a string.
 const PLAIN: u8 = b'v';
 const STORED: u8 = b's';
 const BINARY: u8 = b'b';
 const INEXACT: u8 = b'!';
 
-/// Every character of these comes back from UTF-8.
+/// The character sets in which every character survives a round trip through UTF-8.
 const UNICODE_SAFE: [&str; 4] = ["utf8mb4", "utf8mb3", "utf8", "latin1"];
 
 impl Form {
-    /// For a column of a table, by `DATA_TYPE` and `COLLATION_NAME` of the information schema.
+    /// The form of a table's column, from its `DATA_TYPE` and `COLLATION_NAME` in the information schema.
     pub fn of_column(data_type: &str, collation: &str) -> Self {
         match data_type {
             "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" => {
@@ -105,7 +105,7 @@ impl Form {
         }
     }
 
-    /// For a column whose values go into one of the very same definition, and are not looked at on the way.
+    /// The form of a column whose values are copied, without being inspected, into one of the same definition.
     pub fn as_stored(data_type: &str) -> Self {
         match data_type {
             "enum" | "set" => Form::Unsigned,
@@ -118,7 +118,7 @@ impl Form {
         format!("IF(ISNULL({column}), x'', {})", self.tagged(column))
     }
 
-    /// The same behind a temporary table, which makes a zero of each date that the session's `sql_mode` forbids.
+    /// Like [`Self::select`], for rows from a temporary table, which zeroes each date that the `sql_mode` forbids.
     pub fn select_copied(&self, column: &str) -> String {
         let select = self.select(column);
         match self {
@@ -152,9 +152,9 @@ impl Form {
                 tag(BINARY, column),
                 text.tagged(column)
             ),
-            // The session that reads a value has the settings of the one that writes it.
+            // The reading session has the writing session's settings, so a date that is invalid here is invalid there.
             Form::Date | Form::DateTime => unless(format!("ISNULL(CAST({utf8} AS DATETIME(6)))")),
-            // Through a derived table, a server itself knows only the local time. So both hours that have that time are refused.
+            // A derived table keeps only the local time, so both occurrences of a repeated clock hour are refused.
             Form::Timestamp => unless(format!(
                 "UNIX_TIMESTAMP({column} + INTERVAL 1 HOUR) - UNIX_TIMESTAMP({column} + INTERVAL 0 HOUR) > 3600"
             )),
@@ -162,12 +162,12 @@ impl Form {
         }
     }
 
-    /// The value for what [`Form::select`] gave.
+    /// Decodes a field that the expression from [`Form::select`] returned.
     pub fn read<'a>(&'a self, field: Option<&'a [u8]>) -> Result<Value<'a>, Inexact> {
         let Some((&tag, bytes)) = field.ok_or(Inexact::TooLong)?.split_first() else {
             return Ok(Value::Null);
         };
-        // These stand in SQL without being escaped.
+        // These values go into SQL without escaping, so check their characters.
         let plain = |others: &[u8]| {
             let is_plain = |it: &u8| it.is_ascii_digit() || others.contains(it);
             let text = std::str::from_utf8(bytes).ok();
@@ -198,7 +198,7 @@ impl Form {
 }
 
 impl Value<'_> {
-    /// As SQL, with its type.
+    /// The value as a SQL literal that keeps its type.
     pub fn literal(&self) -> String {
         match self {
             Value::Null => "NULL".to_owned(),
@@ -207,7 +207,7 @@ impl Value<'_> {
             Value::Double(digits) => format!("{digits}e0"),
             Value::Bytes(bytes) => string("binary", bytes),
             Value::Text { charset, bytes } => string(charset, bytes),
-            // As a literal of its type, a date with zeros is an error even where it may be stored.
+            // A date with zero parts is an error as a typed literal, even where it may be stored.
             Value::Temporal("DATE" | "TIMESTAMP", text) if text.contains("-00") => {
                 format!("'{text}'")
             }
@@ -216,7 +216,8 @@ impl Value<'_> {
         }
     }
 
-    /// As SQL that is compared with a column of the value's type. In a strict session, the text '0000-00-00' finds no row or is an error.
+    /// The value as SQL for comparing with a column of its type. In strict mode, '0000-00-00' finds no row or fails, so
+    /// 0 is used.
     pub fn key_literal(&self) -> String {
         match self {
             Value::Temporal("DATE" | "TIMESTAMP", text)
@@ -228,7 +229,7 @@ impl Value<'_> {
         }
     }
 
-    /// The bytes that make a value long.
+    /// The bytes of a string or JSON value, which may be long. `None` for other types.
     pub fn payload(&self) -> Option<&[u8]> {
         match self {
             Value::Bytes(bytes) | Value::Text { bytes, .. } => Some(bytes),
@@ -237,7 +238,7 @@ impl Value<'_> {
         }
     }
 
-    /// As SQL, where a variable holds its [`Value::payload`] as a binary string: that can be sent in pieces.
+    /// The value as SQL, given a variable with its [`Value::payload`] as a binary string, which can be sent in pieces.
     pub fn of_variable(&self, variable: &str) -> String {
         match self {
             Value::Bytes(_) => variable.to_owned(),
@@ -248,7 +249,7 @@ impl Value<'_> {
     }
 }
 
-/// A string in a character set, or `binary`. Without the character set, a server would read the digits as a number wherever one fits.
+/// A hex string literal with a character set, or `binary`. Without one, MySQL reads it as a number in numeric contexts.
 pub fn string(charset: &str, bytes: &[u8]) -> String {
     format!("_{charset} x'{}'", hex(bytes))
 }
@@ -297,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_exact_is_no_value() {
+    fn an_inexact_or_malformed_field_is_an_error() {
         for (form, field, expected) in [
             (Form::Bytes, None, Inexact::TooLong),
             (Form::Date, Some("!"), Inexact::InvalidDate),

@@ -15,7 +15,7 @@ use crate::{
     mysqld::my_cnf::check_include,
 };
 
-/// Reads them all as a start would, and names every mistake.
+/// Reads all these files as the agent does at startup, and reports every error.
 pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     let mut mistakes = Vec::new();
     if let Some(files) = &config.tls {
@@ -47,7 +47,7 @@ pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     }
 }
 
-/// What the router shows its clients: the certificate that is named for them, else the agent's own.
+/// The router's TLS for clients: with the certificate configured for them, or else with the agent's own.
 pub(super) fn client_tls(router: &RouterConfig, own: Option<&Live>) -> anyhow::Result<Option<Tls>> {
     match (&router.tls, own) {
         _ if router.is_tls_off => Ok(None),
@@ -86,7 +86,7 @@ mod tests {
     use std::{fs, os::unix::fs::PermissionsExt as _};
 
     #[test]
-    fn every_file_that_a_start_would_refuse_is_named() {
+    fn the_check_reports_every_file_that_startup_would_refuse() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| {
             let path = dir.path().join(name);

@@ -15,18 +15,18 @@ use super::Connections;
 use crate::{supervisor::Handle, uplink::report::Outgoing};
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// Unless the unit sets another time. A restart ends the router's sessions, never mysqld.
+/// The watchdog timeout, unless the unit sets another. A restart ends the router's sessions, but never mysqld.
 const WATCHDOG_US: u32 = 20_000_000;
 
 pub(super) struct Health {
-    /// The supervisor sends one at least five times a second, also during a long action. None without a tablet.
+    /// The supervisor's reports: at least five a second, even during a long action. `None` without a tablet.
     reports: Option<watch::Receiver<Option<Arc<Outgoing>>>>,
     pulses: Option<Pulses>,
     is_connected: watch::Receiver<bool>,
     routing_age: Gauge,
 }
 
-/// The line of `systemctl status`.
+/// The status line that `systemctl status` shows.
 fn status_line(report: Option<&Report>, is_connected: bool) -> String {
     let mut parts = Vec::new();
     match report {
@@ -72,10 +72,10 @@ impl Health {
         }
     }
 
-    /// It never returns.
+    /// Updates systemd's status line and watchdog periodically. Never returns.
     pub(super) async fn watch(mut self) {
         let (mut shown, mut connected_at) = (String::new(), Instant::now());
-        // Notifications fail only where there is no service manager to tell.
+        // Notifications fail only if there is no service manager.
         if sd_notify::watchdog_enabled().is_none() {
             let _ = sd_notify::notify(&[NotifyState::WatchdogUsec(WATCHDOG_US)]);
         }
@@ -112,7 +112,7 @@ mod tests {
     use crate::uplink::report::tests::a_report;
 
     #[test]
-    fn the_status_is_one_line_with_the_role_and_what_is_missing() {
+    fn the_status_is_one_line_with_the_role_and_the_reason_for_waiting() {
         assert_eq!(status_line(None, false), "router; no coordinator answers");
         let report = Report {
             serving: Some(Epoch(3)),

@@ -42,7 +42,7 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Only a tablet's orders name a store.
+/// The router's access to the binary log archive. `None` without a tablet, because only its orders name a store.
 pub(super) fn archives(
     config: &Config,
     path: &Path,

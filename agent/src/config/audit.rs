@@ -1,4 +1,4 @@
-//! The keys in `[router]` for the audit log of SQL, and for the load balancers that name its clients.
+//! The keys in `[router]` for the SQL audit log, and for load balancers that use the PROXY protocol.
 
 use vt_router::{AuditSettings, net::proxy::Network};
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mistakes_name_their_key() {
+    fn an_audit_configuration_error_names_its_key() {
         for (text, words) in [
             (
                 "audit_log = true\naudit_users = ['ann']\nproxy_protocol_from = ['10.0.0.0/8']",

@@ -8,7 +8,7 @@ use vt_tls::files::TlsFiles;
 
 use super::section::Section;
 
-/// `[tls]` or `plaintext = true`; None is plaintext.
+/// Reads `[tls]` or `plaintext = true`. Returns `None` for plaintext.
 pub(super) fn resolve(
     root: &mut Section,
     coordinators: &[Endpoint],

@@ -12,22 +12,22 @@ use vt_proto::user::{server_password, stream_password};
 
 use super::{check_secret_permissions, read_table, section::Section};
 
-/// CHANGE REPLICATION SOURCE TO takes no longer one.
+/// The longest password that CHANGE REPLICATION SOURCE TO accepts.
 const REPLICATION_PASSWORD_LENGTH_MAX: usize = 32;
-/// Stands for a password that a router without a tablet does not get. Earlier releases refuse a file without it.
+/// A placeholder for passwords that a router without a tablet does not get. Earlier releases refuse a file without it.
 const UNUSED: &str = "unused";
 
-/// One section of the file.
+/// One account's section of the credentials file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Password {
-    /// What this host logs in with.
+    /// The password that this host logs in with.
     pub used: String,
-    /// What its mysqld accepts as well, during a change.
+    /// A second password that this host's mysqld also accepts, during a password change.
     pub second: Option<String>,
 }
 
 impl Password {
-    /// The passwords that follow from these.
+    /// Derives new passwords by applying `derive` to both.
     #[must_use]
     pub fn map(&self, derive: impl Fn(&str) -> String) -> Self {
         Self {
@@ -37,13 +37,13 @@ impl Password {
     }
 }
 
-/// What the file says. Without a tablet, `admin` and `replication` are empty.
+/// The content of the credentials file. Without a tablet, `admin` and `replication` are empty.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PasswordFile {
     pub admin: Password,
     pub replication: Password,
     pub app: Password,
-    /// It has passwords that this host does not need.
+    /// The file has passwords that this host does not need.
     pub has_surplus: bool,
 }
 
@@ -94,7 +94,7 @@ impl PasswordFile {
         self.all().iter().any(|it| it.second.is_some())
     }
 
-    /// Identifies the passwords that mysqld is to accept, whichever of them are in use.
+    /// A fingerprint of the passwords that mysqld must accept, regardless of which ones are used to log in.
     pub fn print(&self) -> String {
         let both = self.all().map(|it| {
             let mut both = [it.used.as_str(), it.second.as_deref().unwrap_or_default()];
@@ -105,7 +105,7 @@ impl PasswordFile {
         hash.chars().rev().take(16).collect()
     }
 
-    /// Tells hosts apart that use different passwords. It is too short to confirm a guess of one.
+    /// A fingerprint of the `app` password, for comparing hosts. It is too short to confirm a guessed password.
     pub fn app_print(&self) -> String {
         let hash = server_password(&self.app.used, "print", 0);
         hash.chars().rev().take(3).collect()
@@ -130,25 +130,25 @@ fn checked(name: &str, text: String, is_needed: bool) -> Result<String, String> 
     Ok(text)
 }
 
-/// The passwords with which this host logs in now. All clones follow the file.
+/// The passwords with which this host currently logs in. All clones see changes of the file.
 #[derive(Clone)]
 pub struct Credentials {
     /// vt_admin@localhost: the agent's administrative connection over the unix socket.
     pub admin: Secret,
-    /// The other tablets' accounts, which replicate, and vt_clone.
+    /// The password of the tablets' replication accounts, and of vt_clone.
     pub replication: Secret,
     /// vt_app: the router's backend connections.
     pub app: Secret,
-    /// vt_stream; it follows from `app`.
+    /// The password of vt_stream, which is derived from `app`.
     pub stream: Secret,
     pub path: PathBuf,
     file: Arc<ArcSwap<PasswordFile>>,
-    /// The print of the passwords that mysqld was last seen to accept.
+    /// The fingerprint of the passwords that mysqld was last seen to accept.
     accepted: Arc<ArcSwap<String>>,
 }
 
 impl Credentials {
-    /// Begins with `file`, which was read from `path`.
+    /// Creates the credentials from `file`, which was read from `path`.
     pub fn new(path: PathBuf, file: PasswordFile) -> Self {
         Self {
             admin: Secret::new(&file.admin.used),
@@ -166,7 +166,7 @@ impl Credentials {
         self.file.load_full()
     }
 
-    /// Takes over a changed file. `admin` is left to the caller, who can ask mysqld which password it accepts.
+    /// Applies a changed file. The caller updates `admin`, because it can ask mysqld which password it accepts.
     pub fn take(&self, file: PasswordFile) {
         self.replication.replace(&file.replication.used);
         self.app.replace(&file.app.used);
@@ -179,7 +179,7 @@ impl Credentials {
         self.accepted.store(Arc::new(file.print()));
     }
 
-    /// Whether they have those of the file as it was last read.
+    /// Whether mysqld's accounts have the passwords of the file as it was last read.
     pub fn are_accepted(&self) -> bool {
         **self.accepted.load() == self.file().print()
     }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_print_names_the_accepted_passwords_whichever_is_used() {
+    fn the_fingerprint_ignores_which_of_two_passwords_is_used() {
         let with = |app: &str| load(&format!("{TABLET}[app]\n{app}"), true).unwrap();
         let old = with("password = 'old'");
         let first = with("password = 'old'\nsecond_password = 'new'");

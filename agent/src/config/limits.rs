@@ -5,25 +5,25 @@ use std::{num::NonZeroU32, time::Duration};
 
 use super::section::Section;
 
-/// Sizes and times of the router that an operator may choose.
+/// The router's limits and timeouts that an operator can configure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouterLimits {
     pub threads: Option<NonZeroU32>,
-    /// Clients at once.
+    /// The most concurrent client connections.
     pub clients_max: Option<NonZeroU32>,
     /// The longest command, in MiB.
     pub packet_max_mb: Option<NonZeroU32>,
-    /// What commands of all clients may take, in MiB.
+    /// The memory that the commands of all clients may use together, in MiB.
     pub memory_max_mb: Option<NonZeroU32>,
-    /// What the rows of one statement may take on their way between replica sets, in MiB.
+    /// The most row data that one statement may copy between replica sets, in MiB.
     pub shipped_max_mb: Option<NonZeroU32>,
-    /// To one server, of all threads together.
+    /// The most connections to one server, over all router threads.
     pub server_connections_max: Option<NonZeroU32>,
-    /// How long a statement waits for one of them.
+    /// How long a statement waits for a free server connection.
     pub server_connection_wait: Option<Duration>,
-    /// For how long one is kept that nobody uses.
+    /// How long an idle server connection is kept.
     pub server_connection_idle: Option<Duration>,
-    /// For how long one is kept at all.
+    /// The maximum lifetime of a server connection.
     pub server_connection_life: Option<Duration>,
     /// How long statements wait for a primary.
     pub hold_time: Option<Duration>,
@@ -45,7 +45,7 @@ impl RouterLimits {
         }
     }
 
-    /// Puts the limits that an operator chose in place of the router's own.
+    /// Overrides the router's defaults with the limits that the operator configured.
     pub(crate) fn apply(&self, routing: &mut vt_router::Config) {
         let number =
             |chosen: Option<NonZeroU32>, own: usize| chosen.map_or(own, |it| it.get() as usize);

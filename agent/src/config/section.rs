@@ -11,10 +11,10 @@ use vt_proto::topology::Endpoint;
 
 use super::check_secret_permissions;
 
-/// A table that is being read.
+/// A TOML table of a configuration file that is being read.
 pub(super) struct Section {
     file: PathBuf,
-    /// As in `[mysqld]`, or empty for the top of the file.
+    /// The table's name, as in `[mysqld]`; empty for the top level of the file.
     name: String,
     table: toml::Table,
     mistakes: Vec<String>,
@@ -86,7 +86,7 @@ impl Section {
         self.required(key, absolute)
     }
 
-    /// True or false; false where it is missing.
+    /// Reads a boolean; false if the key is missing.
     pub(super) fn flag(&mut self, key: &str) -> bool {
         match self.table.remove(key) {
             None => false,
@@ -98,7 +98,7 @@ impl Section {
         }
     }
 
-    /// Parsed where it is given.
+    /// Reads and parses a string; `None` if the key is missing.
     pub(super) fn optional_as<T>(
         &mut self,
         key: &str,
@@ -133,7 +133,7 @@ impl Section {
         }
     }
 
-    /// A whole number of seconds, one at least; `None` where it is missing.
+    /// Reads a whole number of seconds, at least 1; `None` if the key is missing.
     pub(super) fn seconds(&mut self, key: &str) -> Option<Duration> {
         match self.table.remove(key)? {
             toml::Value::Integer(seconds @ 1..) => {
@@ -146,7 +146,7 @@ impl Section {
         }
     }
 
-    /// A whole number of milliseconds, at most a minute; `None` where it is missing.
+    /// Reads a whole number of milliseconds, at most a minute; `None` if the key is missing.
     pub(super) fn milliseconds(&mut self, key: &str) -> Option<Duration> {
         match self.table.remove(key)? {
             toml::Value::Integer(ms @ 0..=60_000) => Some(Duration::from_millis(ms.unsigned_abs())),
@@ -157,7 +157,7 @@ impl Section {
         }
     }
 
-    /// A whole number above zero; `None` where it is missing.
+    /// Reads a whole number above zero; `None` if the key is missing.
     pub(super) fn positive(&mut self, key: &str) -> Option<NonZeroU32> {
         let value = self.table.remove(key)?;
         let number = value.as_integer().and_then(|it| u32::try_from(it).ok());
@@ -187,7 +187,7 @@ impl Section {
         endpoints
     }
 
-    /// A list of strings, each parsed; empty where it is missing.
+    /// Reads a list of strings and parses each; empty if the key is missing.
     pub(super) fn list<T>(
         &mut self,
         key: &str,
@@ -224,7 +224,7 @@ impl Section {
         }
     }
 
-    /// Refuses what is left and hands over the mistakes.
+    /// Reports every unread key as unknown, and appends all of this table's errors to `errors`.
     pub(super) fn finish(mut self, errors: &mut Vec<String>) {
         let unknown: Vec<String> = self.table.keys().map(|key| self.key(key)).collect();
         for key in unknown {

@@ -167,7 +167,7 @@ fn secrets_that_others_may_read_are_refused() {
 }
 
 #[test]
-fn the_ca_of_clients_is_looked_at() {
+fn the_client_ca_file_is_validated() {
     let own = "tls_certificate = '/c.pem'\ntls_key = '/k.pem'\n";
     for (own, ca, expected) in [
         (own, "ca.pem", ""),
@@ -192,7 +192,7 @@ fn the_ca_of_clients_is_looked_at() {
 }
 
 #[test]
-fn half_a_tablet_is_refused() {
+fn a_tablet_section_without_a_mysqld_section_is_refused() {
     let (_dir, loaded) = load_text(|dir| complete(dir).replace("[mysqld]\nport = 15206\n", ""));
     let text = loaded.unwrap_err().to_string();
     assert!(
@@ -202,7 +202,7 @@ fn half_a_tablet_is_refused() {
 }
 
 #[test]
-fn plaintext_is_for_loopback_alone() {
+fn plaintext_is_allowed_only_on_loopback() {
     let plain = |dir: &Path, from: &str, to: &str| {
         let text = complete(dir).replace(", 'h2:15110'", "");
         let lines = text.lines().filter(|line| !line.starts_with("tls."));

@@ -26,15 +26,15 @@ use super::{
     protocol::{LINE_LENGTH_MAX, Reply, Request, Status},
 };
 
-/// Events that wait for the keeper, which needs microseconds for most.
+/// The length of the keeper's event queue. The keeper handles most events in microseconds.
 pub const EVENTS_MAX: usize = 64;
-/// Statuses that wait for one subscriber; one that reads none of so many is cut off and asks again.
+/// The most statuses queued for one subscriber. One that falls further behind is disconnected, and subscribes again.
 pub const PUSHES_MAX: usize = 16;
-/// An agent uses two; the rest is for people with a tool.
+/// The most connections to the control socket. An agent uses two; the rest are for operators' tools.
 const CONNECTIONS_MAX: usize = 16;
-/// How soon a subscriber that has gone away is noticed, without anything to push.
+/// How often an idle subscription checks whether its subscriber has disconnected.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
-/// A peer that does not read its answer for so long is cut off.
+/// A peer that does not read its response for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens the socket and serves it from threads of its own.
@@ -42,7 +42,7 @@ pub fn listen(path: &Path, events: SyncSender<Event>) -> Result<(), GuardError> 
     if path.as_os_str().len() > SOCKET_PATH_LENGTH_MAX {
         return Err(GuardError::PathTooLong(path.to_owned()));
     }
-    // Whoever holds the lock owns the socket: one that lies there belonged to a guard that is gone.
+    // This guard holds the lock, so an existing socket file was left by a guard that has exited.
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path).map_err(GuardError::io("cannot listen on", path))?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))
@@ -65,7 +65,7 @@ fn accept(listener: &UnixListener, events: &SyncSender<Event>) {
         open.fetch_add(1, Ordering::AcqRel);
         let (open, events) = (Arc::clone(&open), events.clone());
         thread::spawn(move || {
-            // A peer that breaks the protocol or goes away loses its connection, and that is all.
+            // A peer that breaks the protocol or disconnects only loses its connection.
             let _ = serve(&stream, &events);
             open.fetch_sub(1, Ordering::AcqRel);
         });

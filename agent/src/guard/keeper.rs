@@ -20,18 +20,18 @@ use super::{
 const EXIT_CODE_RESTART: i32 = 16;
 /// How long mysqld has for a clean shutdown when the guard itself is told to end.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an open primary may take to hand over before the guard ends it: some tries of a switchover.
+/// How long an open primary may take to hand over before the guard kills it. That allows several switchover attempts.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks whether it has handed over.
+/// How often the guard checks whether the primary has handed over.
 const HANDOVER_LOOK: Duration = Duration::from_millis(50);
-/// Between two words to subscribers meanwhile: without anybody who listens nothing will be handed over.
+/// How often the status is pushed during a handover, to detect lost subscribers. Without one, no handover can happen.
 const HANDOVER_WORD: Duration = Duration::from_secs(1);
-/// Longest time for a clean shutdown that anybody may ask for.
+/// The longest timeout for a clean shutdown that a request may specify.
 const STOP_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// An agent has one; more are people who watch.
+/// The most status subscribers. An agent has one subscription; the rest are for operators.
 const SUBSCRIBERS_MAX: usize = 8;
 
-/// What happens to a guard.
+/// An event for the guard's event loop.
 pub enum Event {
     Request {
         request: Request,
@@ -43,13 +43,13 @@ pub enum Event {
     Terminate,
 }
 
-/// An open primary that is to hand over.
+/// The wait for an open primary to hand over before mysqld is stopped.
 struct Handover {
     until: Instant,
     told: Instant,
 }
 
-/// mysqld, and what is known about it.
+/// The owner of the mysqld process and of its recorded state.
 pub struct Keeper {
     config: GuardConfig,
     state_path: PathBuf,
@@ -57,16 +57,16 @@ pub struct Keeper {
     process: Option<Process>,
     /// When a shutdown under way turns into a kill.
     kill_at: Option<Instant>,
-    /// The guard ends as soon as mysqld has.
+    /// The guard exits as soon as mysqld has exited.
     ending: bool,
-    /// Until when an open primary may hand over before it is ended.
+    /// Set while the guard waits for an open primary to hand over.
     handover: Option<Handover>,
     subscribers: Vec<SyncSender<Status>>,
     events: SyncSender<Event>,
 }
 
 impl Keeper {
-    /// Reads what earlier guards left, and adopts the mysqld that runs.
+    /// Loads the state that earlier guards saved, and adopts a running mysqld.
     pub fn new(config: &GuardConfig, events: SyncSender<Event>) -> Result<Self, GuardError> {
         let state_path = config.data_dir.join(STATE_FILE);
         let mut keeper = Self {
@@ -86,12 +86,12 @@ impl Keeper {
         Ok(keeper)
     }
 
-    /// Works until told to end.
+    /// Handles events until the guard is told to stop and mysqld has exited.
     pub fn run(&mut self, inbox: &Receiver<Event>) {
         let mut shown = "";
         while !(self.ending && self.process.is_none()) {
             if std::mem::replace(&mut shown, self.status_line()) != shown {
-                // Fails only where there is no service manager to tell.
+                // This fails only if there is no service manager to notify.
                 let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(shown)]);
             }
             match self.next(inbox) {
@@ -131,12 +131,12 @@ impl Keeper {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Request { request, reply } => {
-                // A full or closed channel: the asker is gone, and the deed is done all the same.
+                // If the channel is full or closed, the requester is gone. The request is carried out anyway.
                 let _ = reply.try_send(self.answer(request));
             }
             Event::Subscribe(subscriber) => {
                 if self.subscribers.len() >= SUBSCRIBERS_MAX {
-                    // Those that have gone away since are found by telling them something.
+                    // Publishing the status removes the subscribers that have disconnected.
                     self.publish();
                 }
                 let current = subscriber.try_send(self.status());
@@ -226,17 +226,17 @@ impl Keeper {
                 format!("cannot run {}: {error}", spec.program.display()),
             )
         })?;
-        // It may have ended already; then the mark would name nobody.
+        // mysqld may have exited already; then no process is recorded.
         self.state.process = process::mark(process.pid).ok();
         self.process = Some(process);
-        // A lost write here costs nothing: a later guard finds mysqld by its directory.
+        // A failed write is harmless: a later guard finds mysqld by its data directory.
         let _ = self.state.save(&self.state_path);
         self.publish();
         Ok(())
     }
 
-    /// Takes over the mysqld that works in our data directory, if one does; else notes that the last one has ended.
-    /// Not a mysqld that makes the data directory: that is the agent's, and no life of this server.
+    /// Adopts the mysqld that runs in the data directory, or else records that the last one has exited. A mysqld that
+    /// is initializing the directory is ignored: the agent runs it, and it is not an incarnation of this server.
     fn adopt(&mut self) -> io::Result<()> {
         let dir = &self.config.mysql_dir;
         let found = (!dir.join(INITIALISING_FILE).exists()).then(|| process::find_in(dir));
@@ -244,7 +244,7 @@ impl Keeper {
             return self.note_unseen_exit();
         };
         if self.state.process != Some(mark) {
-            // Started between two writes of the state, or by somebody else: a life of its own either way.
+            // This mysqld was started between two state writes, or by another program, so it is a new incarnation.
             self.note_unseen_exit()?;
             self.state.incarnation += 1;
             self.state.process = Some(mark);
@@ -265,7 +265,7 @@ impl Keeper {
     fn exit_sender(&self) -> impl FnOnce(Exit) + Send + 'static {
         let events = self.events.clone();
         move |exit| {
-            // Fails only when the guard itself ends.
+            // This fails only while the guard itself is exiting.
             let _ = events.send(Event::Exited(exit));
         }
     }
@@ -278,7 +278,7 @@ impl Keeper {
         self.handover = None;
         self.state.process = None;
         self.state.last_exit = Some(exit);
-        // First the news, then the disk: the exit is true whether or not it can be written.
+        // Publish the exit before saving it, because subscribers must learn of it even if the write fails.
         self.publish();
         let _ = self.state.save(&self.state_path);
         if wants_restart
@@ -289,7 +289,7 @@ impl Keeper {
         }
     }
 
-    /// An open primary hands over first, if anybody listens who can see to that; told once more, it does not.
+    /// Handles SIGTERM or SIGINT. An open primary may hand over first if there is a subscriber and no second signal.
     fn terminate(&mut self) {
         let is_first = !std::mem::replace(&mut self.ending, true);
         let is_open = Marker::PrimaryOpen.is_set(&self.config.data_dir);

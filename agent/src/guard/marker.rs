@@ -8,17 +8,17 @@ use std::{
 
 use super::{remove_durably, write_durably};
 
-/// What a marker says.
+/// A marker file that the guard obeys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
-    /// mysqld must not start: its replica set may have gone on without it.
+    /// mysqld must not start, because its replica set may have failed over.
     Fence,
-    /// This mysqld is, or may be, open for writes as primary: a clean shutdown would acknowledge what is nowhere else.
+    /// This mysqld may be a primary that accepts writes. A clean shutdown would acknowledge writes that no replica has.
     PrimaryOpen,
 }
 
 impl Marker {
-    /// Where it lies.
+    /// The path of the marker file.
     pub fn path(self, data_dir: &Path) -> PathBuf {
         data_dir.join(match self {
             Self::Fence => "fence",
@@ -26,17 +26,17 @@ impl Marker {
         })
     }
 
-    /// Whether it lies there. A directory that cannot be read counts as if it did: the safe side.
+    /// Whether the marker file exists. To be safe, an unreadable directory counts as yes.
     pub fn is_set(self, data_dir: &Path) -> bool {
         self.path(data_dir).try_exists().unwrap_or(true)
     }
 
-    /// Puts it there, on disk before this returns.
+    /// Creates the marker file, and syncs it to disk.
     pub fn set(self, data_dir: &Path, text: &str) -> io::Result<()> {
         write_durably(&self.path(data_dir), text.as_bytes())
     }
 
-    /// What it says; `None` where it is not set.
+    /// The marker file's text; `None` if it does not exist.
     pub fn text(self, data_dir: &Path) -> io::Result<Option<String>> {
         match fs::read_to_string(self.path(data_dir)) {
             Ok(text) => Ok(Some(text)),
@@ -45,7 +45,7 @@ impl Marker {
         }
     }
 
-    /// Takes it away; it is gone from the disk before this returns.
+    /// Removes the marker file, and syncs the removal to disk.
     pub fn clear(self, data_dir: &Path) -> io::Result<()> {
         remove_durably(&self.path(data_dir))
     }

@@ -19,18 +19,18 @@ use super::{
     state::ProcessMark,
 };
 
-/// An error log that is larger at a start makes room for a fresh one; the one before is kept.
+/// An error log larger than this is rotated when mysqld starts. The previous one is kept.
 pub const LOG_LENGTH_MAX: u64 = 16 << 20;
-/// Where OpenSSL finds the CAs of the whole world, unless somebody names another file; here there are none. A replica would read them all
-/// each time it connects to a source, although it believes any certificate: tens of milliseconds of a processor while a new primary waits
-/// for its first acknowledgement.
+/// The variable that names OpenSSL's CA bundle. It is set to an empty file unless the operator has set it. Otherwise a
+/// replica would load all public CAs each time it connects to a source, although it accepts any certificate. That costs
+/// tens of milliseconds while a new primary waits for its first acknowledgement.
 const CA_FILE_VARIABLE: &str = "SSL_CERT_FILE";
 /// When memory runs out, the kernel is to kill mysqld before the guard, the agent and the coordinator, which report that.
 const OOM_SCORE_MIN: i32 = -500;
-/// Processes looked at when one is searched by its directory: more than any host runs.
+/// The most processes examined when searching for mysqld by its directory. No host runs that many.
 const PROCESSES_MAX: usize = 1 << 20;
 
-/// A running mysqld, held by a descriptor that never means another process.
+/// A running mysqld, identified by a pidfd, which can never refer to another process.
 pub struct Process {
     pub pid: u32,
     pub adopted: bool,
@@ -51,7 +51,7 @@ impl Process {
         let child = Command::new(&spec.program)
             .args(&spec.arguments)
             .current_dir(mysql_dir)
-            // With it mysqld ends with code 16 after CLONE instead of refusing to; it compares the number with its parent's.
+            // With this set to its parent's pid, mysqld exits with code 16 after CLONE instead of refusing to restart.
             .env("MYSQLD_PARENT_PID", std::process::id().to_string())
             .env(CA_FILE_VARIABLE, believed)
             .env_remove("NOTIFY_SOCKET")
@@ -60,7 +60,7 @@ impl Process {
             .stderr(log)
             .spawn()?;
         raise_oom_score(child.id());
-        // Our child keeps its number until it is reaped, so this opens no other process.
+        // A child keeps its pid until it is reaped, so this cannot open another process.
         let descriptor = Arc::new(open(child.id())?);
         let process = Self {
             pid: child.id(),
@@ -78,7 +78,7 @@ impl Process {
         on_exit: impl FnOnce(Exit) + Send + 'static,
     ) -> io::Result<Self> {
         let descriptor = Arc::new(open(mark.pid)?);
-        // Read after the descriptor was opened: if it is still the same process now, the descriptor means it.
+        // Check the start time after opening the pidfd: if it still matches, the pidfd refers to the right process.
         if start_ticks(mark.pid)? != mark.start_ticks {
             return Err(io::Error::from(io::ErrorKind::NotFound));
         }
@@ -110,7 +110,7 @@ impl Process {
     }
 }
 
-/// Raising needs no privilege. mysqld runs just as well if a container forbids it.
+/// Raises mysqld's OOM score, which needs no privilege. A failure, as in some containers, is harmless.
 fn raise_oom_score(pid: u32) {
     let path = format!("/proc/{pid}/oom_score_adj");
     let inherited = fs::read_to_string(&path).unwrap_or_default();
@@ -131,7 +131,7 @@ fn open(pid: u32) -> io::Result<OwnedFd> {
 
 fn signal(descriptor: &OwnedFd, signal: Signal) -> io::Result<()> {
     match pidfd_send_signal(descriptor, signal) {
-        // It has ended already, which is what the sender wants.
+        // The process has exited already, which is the purpose of the signal.
         Err(rustix::io::Errno::SRCH) => Ok(()),
         result => Ok(result?),
     }
@@ -149,7 +149,7 @@ fn wait(child: Option<Child>, descriptor: &OwnedFd, incarnation: u64) -> Exit {
     Exit::unknown(incarnation)
 }
 
-/// The mark of a living process.
+/// The pid and start time that identify a running process.
 pub fn mark(pid: u32) -> io::Result<ProcessMark> {
     Ok(ProcessMark {
         pid,
@@ -157,7 +157,7 @@ pub fn mark(pid: u32) -> io::Result<ProcessMark> {
     })
 }
 
-/// Kills exactly this process, if it still is.
+/// Kills exactly this process, if it is still running.
 pub fn kill(mark: ProcessMark) -> io::Result<()> {
     let Ok(descriptor) = open(mark.pid) else {
         return Ok(());
@@ -168,7 +168,7 @@ pub fn kill(mark: ProcessMark) -> io::Result<()> {
     }
 }
 
-/// Field 22 of the kernel's line about the process. The name in field 2 may hold spaces and parentheses.
+/// A process's start time: field 22 of `/proc/PID/stat`. The name in field 2 may contain spaces and parentheses.
 fn start_ticks(pid: u32) -> io::Result<u64> {
     let line = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let fields = line.rsplit_once(')').map(|(_, rest)| rest);
@@ -180,7 +180,7 @@ fn start_ticks(pid: u32) -> io::Result<u64> {
     ticks.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
 }
 
-/// The mysqld that works in this data directory, whoever started it: it is its current directory.
+/// Finds the mysqld whose working directory is this data directory, regardless of which program started it.
 pub fn find_in(mysql_dir: &Path) -> Option<ProcessMark> {
     let wanted = fs::canonicalize(mysql_dir).ok()?;
     let processes = fs::read_dir("/proc").ok()?.take(PROCESSES_MAX);
@@ -197,8 +197,8 @@ fn works_in(pid: u32, wanted: &Path) -> bool {
         && fs::read_link(process.join("cwd")).is_ok_and(|directory| directory == wanted)
 }
 
-/// A killed mysqld leaves its socket and the lock with its number, and the next one refuses to start while that number
-/// is anybody's. No mysqld runs here when this is called.
+/// Removes the socket and lock file of a killed mysqld. The next mysqld would refuse to start while any process has the
+/// pid in that file. No mysqld may be running here.
 fn remove_stale_socket(socket: &Path) -> io::Result<()> {
     let mut lock = socket.as_os_str().to_owned();
     lock.push(".lock");

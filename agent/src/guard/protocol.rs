@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 /// Longest line that either side reads.
 pub const LINE_LENGTH_MAX: u64 = 64 * 1024;
 
-/// What a guard is asked.
+/// A request to the guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// How things stand.
+    /// Returns the current status.
     Status,
-    /// Start mysqld. Where it runs already this changes nothing.
+    /// Starts mysqld. Does nothing if it is already running.
     Start(StartSpec),
     /// SIGKILL mysqld.
     Kill,
-    /// SIGTERM mysqld, SIGKILL after the time limit; SIGKILL at once while the role marker lies there.
+    /// Sends mysqld SIGTERM, then SIGKILL after the timeout; SIGKILL at once if the `primary-open` marker exists.
     Stop { timeout_ms: u64 },
     /// Push the status now and at each start and exit, on this connection, until it is closed.
     Subscribe,
@@ -29,13 +29,13 @@ pub enum Request {
 pub struct StartSpec {
     pub program: PathBuf,
     pub arguments: Vec<String>,
-    /// The socket whose stale lock a killed mysqld leaves behind.
+    /// The path of mysqld's socket. A killed mysqld leaves a stale lock file for it.
     pub socket: PathBuf,
     /// Where mysqld's standard output and error go; mysqld's own error log.
     pub log: PathBuf,
 }
 
-/// What a guard answers.
+/// The guard's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
@@ -43,16 +43,16 @@ pub enum Reply {
     Refused(String),
 }
 
-/// How things stand with mysqld.
+/// The current state of mysqld, as the guard sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     pub guard_pid: u32,
     /// How many times mysqld was started.
     pub incarnation: u64,
     pub server: Server,
-    /// The latest exit; where mysqld is down, the exit of this incarnation.
+    /// The latest exit of mysqld. If mysqld is down, this is the exit of the current incarnation.
     pub last_exit: Option<Exit>,
-    /// The guard was told to end, and waits for its primary to hand over first.
+    /// The guard was asked to stop, and is waiting for this primary to switch over first.
     #[serde(default)]
     pub stop_asked: bool,
 }
@@ -67,12 +67,12 @@ impl Status {
     }
 }
 
-/// The process.
+/// The state of the mysqld process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum Server {
     Down,
-    /// `adopted`: started by a guard before this one, so that its exit code will not be known.
+    /// `adopted`: an earlier guard started the process, so its exit code will be unknown.
     Running {
         pid: u32,
         adopted: bool,
@@ -83,18 +83,18 @@ pub enum Server {
     },
 }
 
-/// How a life of mysqld ended.
+/// How one run of mysqld ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exit {
     pub incarnation: u64,
     pub code: Option<i32>,
     pub signal: Option<i32>,
-    /// For people, as in `killed by signal 9`.
+    /// A human-readable description, such as `killed by signal 9`.
     pub how: String,
 }
 
 impl Exit {
-    /// An exit of which the kernel told everything.
+    /// An exit whose code or signal is known.
     pub fn known(incarnation: u64, code: Option<i32>, signal: Option<i32>) -> Self {
         let how = match (code, signal) {
             (Some(code), _) => format!("exited with code {code}"),

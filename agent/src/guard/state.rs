@@ -14,7 +14,7 @@ use super::{
 /// The contents of the state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// Counts up before each start, so that no life of mysqld is ever counted twice.
+    /// Incremented before each start, so that no two runs of mysqld get the same number.
     pub incarnation: u64,
     /// The mysqld of this incarnation, once it was started.
     pub process: Option<ProcessMark>,
@@ -22,16 +22,16 @@ pub struct State {
     pub last_exit: Option<Exit>,
 }
 
-/// What tells a process from another that got the same number later.
+/// Identifies a process, even if its pid is reused later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessMark {
     pub pid: u32,
-    /// Since the host's start, in the kernel's clock ticks.
+    /// The process's start time, in clock ticks since boot.
     pub start_ticks: u64,
 }
 
 impl State {
-    /// Reads it; a guard that never ran has none.
+    /// Reads the state file. Returns the default state if the file does not exist.
     pub fn load(path: &Path) -> Result<Self, GuardError> {
         let text = match fs::read(path) {
             Ok(text) => text,

@@ -23,7 +23,7 @@ use super::{
 const DIRECTORY_VARIABLE: &str = "VT_TEST_GUARD_DIRECTORY";
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Not a test by itself: the process that [`Lab::start_guard`] starts, which is this test program once more.
+/// Not a real test: [`Lab::start_guard`] runs the test binary again with this test as the guard process.
 #[test]
 #[ignore = "started by other tests, in a process of its own"]
 fn guard_process() {
@@ -39,9 +39,9 @@ fn guard_process() {
     }
 }
 
-/// A guard for `directory`, as a process of its own.
+/// Starts a guard for `directory` in a separate process.
 pub fn start_guard_process(directory: &Path) -> Child {
-    // The program's first thread blocks these signals; here the test harness has that thread, so it inherits the mask.
+    // The guard's main thread must block these signals. Here the test harness owns it, so the mask is inherited.
     let signals = super::termination_signals();
     let before = signals
         .thread_swap_mask(signal::SigmaskHow::SIG_BLOCK)
@@ -67,7 +67,7 @@ struct Lab {
     program: PathBuf,
 }
 
-/// A program named mysqld, so that a guard recognises it.
+/// Writes a script named `mysqld`, so that the guard recognises it.
 fn stand_in(directory: &Path, script: &str) -> PathBuf {
     let program = directory.join("mysqld");
     fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
@@ -75,7 +75,7 @@ fn stand_in(directory: &Path, script: &str) -> PathBuf {
     program
 }
 
-/// Sleeps without a child that would stay behind.
+/// A script that blocks without starting a child process, which could outlive it.
 const SLEEPING: &str = "mkfifo pipe 2>/dev/null; read line <>pipe";
 
 impl Lab {
@@ -178,7 +178,7 @@ impl Pushes {
         }
     }
 
-    /// The next status that tells of an exit.
+    /// Returns the next status that reports an exit.
     fn exit(&mut self) -> Status {
         loop {
             let status = self.next();
@@ -194,7 +194,7 @@ fn stop(timeout_ms: u64) -> Request {
 }
 
 #[test]
-fn each_life_is_counted_and_its_end_told() {
+fn each_start_of_mysqld_is_counted_and_its_exit_is_reported() {
     let lab = Lab::new(SLEEPING);
     let mut pushes = lab.subscribe();
     let before = pushes.next();
@@ -217,12 +217,12 @@ fn each_life_is_counted_and_its_end_told() {
 }
 
 #[test]
-fn subscribers_that_went_away_make_room() {
+fn disconnected_subscribers_free_their_slots() {
     let lab = Lab::new(SLEEPING);
     for _ in 0..20 {
         assert_eq!(lab.subscribe().next().server, Server::Down);
     }
-    // A subscription without a place ends after its first push; the next one is tried, as the agent does.
+    // If no slot is free, a subscription ends after its first status. Retry, as the agent does.
     let deadline = Instant::now() + PATIENCE;
     let mut pushes = loop {
         let mut pushes = lab.subscribe();
@@ -247,7 +247,7 @@ fn subscribers_that_went_away_make_room() {
 }
 
 #[test]
-fn a_fence_keeps_mysqld_down() {
+fn the_fence_marker_prevents_starting_mysqld() {
     let lab = Lab::new(SLEEPING);
     Marker::Fence.set(lab.dir(), "epoch 7").unwrap();
     match lab.start() {
@@ -264,7 +264,7 @@ fn a_fence_keeps_mysqld_down() {
 }
 
 #[test]
-fn a_stop_is_clean_unless_this_is_an_open_primary() {
+fn stop_sends_sigterm_but_sigkill_to_an_open_primary() {
     let cases = [(SLEEPING, false, 15), (SLEEPING, true, 9)];
     for (script, is_primary, signal) in cases {
         let lab = Lab::new(script);
@@ -299,7 +299,7 @@ fn a_stop_that_hangs_turns_into_a_kill() {
 }
 
 #[test]
-fn the_end_of_the_guard_ends_mysqld_by_the_same_rule() {
+fn a_stopping_guard_sends_mysqld_sigterm_but_sigkill_to_an_open_primary() {
     for (is_primary, signal) in [(false, 15), (true, 9)] {
         let mut lab = Lab::new(SLEEPING);
         lab.start();
@@ -319,7 +319,7 @@ fn the_end_of_the_guard_ends_mysqld_by_the_same_rule() {
     }
 }
 
-/// What becomes of a primary whose guard is told to end while somebody listens.
+/// What happens next after a primary's guard is asked to stop while it has a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     HandsOver,
@@ -377,7 +377,7 @@ fn mysqld_outlives_a_killed_guard_and_is_adopted() {
     lab.ask(&Request::Kill);
     assert_eq!(pushes.exit().last_exit.unwrap().incarnation, 1);
 
-    // And what ended while there was no guard has ended, and is told.
+    // An exit that happened while no guard was running is reported too.
     lab.start();
     lab.kill_guard();
     let orphan = process::find_in(&lab.dir().join("mysql")).unwrap();
@@ -390,7 +390,7 @@ fn mysqld_outlives_a_killed_guard_and_is_adopted() {
 }
 
 #[test]
-fn a_mysqld_that_makes_the_data_directory_is_not_adopted() {
+fn a_mysqld_that_is_initialising_the_data_directory_is_not_adopted() {
     let mut lab = Lab::new(SLEEPING);
     let dir = lab.dir().join("mysql");
     let marker = dir.join(INITIALISING_FILE);
@@ -415,7 +415,7 @@ fn a_mysqld_that_makes_the_data_directory_is_not_adopted() {
 }
 
 #[test]
-fn one_guard_works_in_a_directory() {
+fn a_second_guard_in_the_same_directory_fails_to_start() {
     let lab = Lab::new(SLEEPING);
     let mut second = start_guard_process(lab.dir());
     assert!(!second.wait().unwrap().success());
@@ -423,7 +423,7 @@ fn one_guard_works_in_a_directory() {
 }
 
 #[test]
-fn what_ends_just_now_is_waited_for() {
+fn lock_alone_waits_for_a_lock_that_is_about_to_be_released() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("lock");
     let before = lock_alone(&path).unwrap().unwrap();
@@ -438,7 +438,7 @@ fn what_ends_just_now_is_waited_for() {
 }
 
 #[test]
-fn after_clone_mysqld_is_started_again_but_not_past_a_fence() {
+fn mysqld_is_restarted_after_clone_unless_it_is_fenced() {
     let script = format!(
         "test \"$MYSQLD_PARENT_PID\" = $PPID && test ! -e cloned && touch cloned && exit 16; {SLEEPING}"
     );
@@ -467,7 +467,7 @@ fn after_clone_mysqld_is_started_again_but_not_past_a_fence() {
 }
 
 #[test]
-fn a_killed_mysqld_leaves_no_lock_in_the_way() {
+fn start_removes_the_stale_socket_lock_of_a_killed_mysqld() {
     let lab = Lab::new(SLEEPING);
     let lock = lab.dir().join("mysqld.sock.lock");
     fs::write(&lock, "1\n").unwrap();
@@ -476,7 +476,7 @@ fn a_killed_mysqld_leaves_no_lock_in_the_way() {
 }
 
 #[test]
-fn broken_requests_end_their_connection_and_nothing_else() {
+fn a_malformed_request_closes_only_its_own_connection() {
     let lab = Lab::new(SLEEPING);
     let long = "x".repeat(200_000);
     for line in [
@@ -486,7 +486,7 @@ fn broken_requests_end_their_connection_and_nothing_else() {
         &long,
     ] {
         let mut stream = lab.connect().unwrap();
-        // The guard may close before it has read all.
+        // The guard may close the connection before it has read the whole line.
         let _ = writeln!(stream, "{line}");
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);

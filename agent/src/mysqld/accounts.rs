@@ -38,57 +38,58 @@ impl fmt::Debug for Passwords {
     }
 }
 
-/// A password that cannot stand in a statement.
+/// A password that cannot be used in an SQL statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the password of {0} is empty or contains a control character: change it in the credentials file"
 )]
 pub struct PasswordError(pub &'static str);
 
-/// Rows and tables of any schema, with everything an application's DDL needs.
+/// Privileges on the rows and tables of any schema, including all that an application's DDL needs.
 const DATA_RIGHTS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, REFERENCES, INDEX, ALTER, \
     CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EVENT, TRIGGER";
 
-/// What the agent does: schema changes and the term row (the data rights), observing (PROCESS, REPLICATION CLIENT),
-/// `STOP/CHANGE/START REPLICA` (`REPLICATION_SLAVE_ADMIN`), `super_read_only`, `offline_mode` and semi-sync
-/// (`SYSTEM_VARIABLES_ADMIN`), killing sessions and writing while clients cannot (`CONNECTION_ADMIN`), also those of
-/// operators with `SYSTEM_USER`, resetting and purging logs (RELOAD, `BINLOG_ADMIN`), receiving a clone (`CLONE_ADMIN`), making
-/// accounts for the other tablets and for users (CREATE USER), ending prepared transactions before a copy (`XA_RECOVER_ADMIN`).
+/// The agent's privileges: the data rights for schema changes and the term row; PROCESS and REPLICATION CLIENT for
+/// monitoring; `REPLICATION_SLAVE_ADMIN` for `STOP/CHANGE/START REPLICA`; `SYSTEM_VARIABLES_ADMIN` for
+/// `super_read_only`, `offline_mode` and semi-sync; `CONNECTION_ADMIN` to kill sessions and to write while clients
+/// cannot; `SYSTEM_USER` to kill operators' sessions; RELOAD and `BINLOG_ADMIN` to reset and purge logs; `CLONE_ADMIN`
+/// to receive a clone; CREATE USER for the accounts of tablets and users; `XA_RECOVER_ADMIN` to end prepared
+/// transactions before a clone.
 const ADMIN_RIGHTS: &str = "PROCESS, RELOAD, REPLICATION CLIENT, SHOW DATABASES, SHUTDOWN, \
     REPLICATION_SLAVE_ADMIN, SYSTEM_VARIABLES_ADMIN, SESSION_VARIABLES_ADMIN, CONNECTION_ADMIN, SYSTEM_USER, \
     BINLOG_ADMIN, CLONE_ADMIN, BACKUP_ADMIN, XA_RECOVER_ADMIN, CREATE USER";
 
-/// A channel. `CONNECTION_ADMIN` because `offline_mode` cuts channels of accounts without it, and because an acker that finds all
-/// connections taken would leave the commits waiting that hold them.
+/// A replica's privileges. Without `CONNECTION_ADMIN`, `offline_mode` would disconnect it, and an acker could not
+/// connect while commits that wait for its acknowledgement hold all connections.
 pub(crate) const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, CONNECTION_ADMIN";
-/// Being the donor of a clone, also while applications are kept away.
+/// The privileges for cloning from this server, even while it is in `offline_mode`.
 const CLONE_RIGHTS: &str = "BACKUP_ADMIN, CONNECTION_ADMIN";
-/// A stream takes two.
+/// The connection limit of the stream account. Each binary log stream uses two connections.
 const STREAM_CONNECTIONS_MAX: u32 = 32;
 
-/// The statements of the first start, one a line. The last one ends the server.
+/// The statements for mysqld's first start, one per line. The last one shuts the server down.
 pub fn statements(passwords: &Passwords) -> Result<String, PasswordError> {
     let admin = format!("'{ADMIN_USER}'@'localhost'");
     let mut lines = vec!["SET SESSION sql_log_bin = 0".to_owned()];
     lines.push(create(&admin, &passwords.admin).ok_or(PasswordError(ADMIN_USER))?);
     lines.push(format!("GRANT {ADMIN_RIGHTS} ON *.* TO {admin}"));
-    // It hands these on to the other tablets' accounts and to those of users.
+    // The agent grants these privileges to the accounts of other tablets and of users.
     lines.push(format!(
         "GRANT {DATA_RIGHTS}, {REPLICATION_RIGHTS}, XA_RECOVER_ADMIN, BACKUP_ADMIN ON *.* TO {admin} WITH GRANT OPTION"
     ));
     lines.extend(clone_account(&passwords.replication).ok_or(PasswordError(CLONE_USER))?);
     lines.extend(app_account(&passwords.app).ok_or(PasswordError(APP_USER))?);
     lines.extend(stream_account(&stream_password(&passwords.app)).unwrap_or_default());
-    // Only the host's root user, over the socket.
+    // Only the operating system's root user may log in as root, over the unix socket.
     lines.push("ALTER USER 'root'@'localhost' IDENTIFIED WITH auth_socket".to_owned());
     lines.push("SHUTDOWN".to_owned());
     Ok(lines.iter().map(|line| format!("{line};\n")).collect())
 }
 
-/// Fits the accounts of restored data to this host, whose passwords may be others than at the time of the backup.
+/// Statements that give the accounts of restored data this host's passwords, which may differ from the backup's.
 pub(crate) fn after_restore(file: &PasswordFile) -> Result<Vec<String>, PasswordError> {
     let mut lines = vec!["SET SESSION group_concat_max_len = 16777216".to_owned()];
-    // A backup that was taken during a change has second passwords, which the supervisor then discards.
+    // A backup taken during a password change has secondary passwords, which the supervisor then discards.
     let unknown = passwords::attribute(passwords::UNKNOWN);
     let lock = format!(" ACCOUNT LOCK {}", super::quoted(&unknown));
     for (user, host, password) in [
@@ -99,7 +100,7 @@ pub(crate) fn after_restore(file: &PasswordFile) -> Result<Vec<String>, Password
         let password = quoted(&password.used).ok_or(PasswordError(user))?;
         lines.push(format!("ALTER USER IF EXISTS '{user}'@'{host}' IDENTIFIED WITH caching_sha2_password BY {password} {unknown}"));
     }
-    // The supervisor makes the accounts of tablets again, and gives those of users their passwords when it unlocks them.
+    // The supervisor recreates the tablets' accounts, and sets the users' passwords when it unlocks them.
     for (verb, end, which) in [
         ("DROP", "", "LEFT(user, 4) = 'vtr_'"),
         (
@@ -124,7 +125,7 @@ fn create(account: &str, password: &str) -> Option<String> {
     ))
 }
 
-/// The account for copies, whether it is there or not.
+/// Idempotent statements that create the account for CLONE.
 pub(crate) fn clone_account(password: &str) -> Option<Vec<String>> {
     let account = format!("'{CLONE_USER}'@'%'");
     Some(vec![
@@ -133,8 +134,8 @@ pub(crate) fn clone_account(password: &str) -> Option<Vec<String>> {
     ])
 }
 
-/// The account with which routers read the binary log for clients, whether it is there or not. It lacks `CONNECTION_ADMIN`, so a fence
-/// cuts it off as it does applications.
+/// Idempotent statements that create the account with which routers read the binary log for clients. It lacks
+/// `CONNECTION_ADMIN`, so fencing disconnects it like an application.
 pub(crate) fn stream_account(password: &str) -> Option<Vec<String>> {
     let account = format!("'{STREAM_USER}'@'%'");
     Some(vec![
@@ -144,13 +145,13 @@ pub(crate) fn stream_account(password: &str) -> Option<Vec<String>> {
     ])
 }
 
-/// The routers' own account, whether it is there or not.
+/// Idempotent statements that create the routers' own account.
 pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
     let account = format!("'{APP_USER}'@'%'");
     let mut lines = vec![
         create(&account, password)?,
         format!("GRANT {DATA_RIGHTS} ON *.* TO {account}"),
-        // Transaction managers ask for what they left prepared.
+        // Transaction managers run XA RECOVER to find the transactions that they left prepared.
         format!("GRANT XA_RECOVER_ADMIN ON *.* TO {account}"),
     ];
     lines.extend(
@@ -161,7 +162,7 @@ pub(crate) fn app_account(password: &str) -> Option<Vec<String>> {
     Some(lines)
 }
 
-/// What routers and agents need for atomic commits. MySQL grants on a table that is not there yet only together with CREATE.
+/// The grants for atomic commits. MySQL grants privileges on a missing table only together with CREATE.
 pub(crate) fn app_commit_grants() -> Vec<String> {
     let of_table = |table| {
         let (place, account) = (format!("`{SCHEMA}`.`{table}`"), format!("'{APP_USER}'@'%'"));

@@ -13,22 +13,22 @@ use tokio::time::timeout;
 
 use super::ADMIN_USER;
 
-/// A login over the unix socket takes a millisecond; it waits where an account statement holds the accounts' lock.
+/// A login over the unix socket takes a millisecond, unless an account statement holds the lock on accounts.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// For statements that only read memory.
+/// The timeout for statements that only read from memory.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why there is no answer.
+/// Why a login or a statement on the administrative connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     #[error("mysqld does not answer on its socket: {0}")]
     Unreachable(String),
     #[error("{what} took longer than {limit_ms} ms")]
     Late { what: String, limit_ms: u128 },
-    /// The connection broke under the statement: it may or may not have been carried out.
+    /// The connection broke during the statement, which may or may not have been executed.
     #[error("the connection broke during {what}: {reason}")]
     Broken { what: String, reason: String },
-    /// mysqld's own answer; the connection is as good as before.
+    /// mysqld returned an error. The connection is still usable.
     #[error("{what}: error {code}: {message}")]
     Refused {
         what: String,
@@ -38,7 +38,7 @@ pub enum AdminError {
 }
 
 impl AdminError {
-    /// mysqld's error number, where it gave one.
+    /// The MySQL error number, if mysqld returned one.
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused { code, .. } => Some(*code),
@@ -52,19 +52,18 @@ impl AdminError {
     }
 }
 
-/// One connection. After an error that ends it, every call fails.
+/// An administrative connection to mysqld. After an error that closes it, every call fails.
 #[derive(Debug)]
 pub struct AdminConn {
     conn: Option<Conn>,
 }
 
 impl AdminConn {
-    /// Logs in.
     pub async fn connect(socket: &Path, password: &str) -> Result<Self, AdminError> {
         Self::connect_within(socket, password, CONNECT_TIMEOUT).await
     }
 
-    /// Logs in, with a limit of the caller's.
+    /// Connects with the given timeout.
     pub async fn connect_within(
         socket: &Path,
         password: &str,
@@ -73,7 +72,7 @@ impl AdminConn {
         Self::connect_as(socket, (ADMIN_USER, password), limit).await
     }
 
-    /// Logs in with another account than that of the agent.
+    /// Connects with an account other than the agent's.
     pub async fn connect_as(
         socket: &Path,
         (user, password): (&str, &str),
@@ -84,7 +83,7 @@ impl AdminConn {
             .user(Some(user))
             .pass(Some(password))
             .prefer_socket(false)
-            // Statements are few and differ; nothing is to be kept on the server for them.
+            // Statements are few and rarely repeat, so no prepared statements are cached on the server.
             .stmt_cache_size(0);
         let what = "the login".to_owned();
         match timeout(limit, Conn::new(options)).await {
@@ -97,12 +96,12 @@ impl AdminConn {
         }
     }
 
-    /// Carries out a statement.
+    /// Executes a statement with the default timeout.
     pub async fn execute(&mut self, statement: &str) -> Result<(), AdminError> {
         self.execute_within(statement, QUERY_TIMEOUT).await
     }
 
-    /// Carries out a statement that may take longer.
+    /// Executes a statement with the given timeout.
     pub async fn execute_within(
         &mut self,
         statement: &str,
@@ -114,7 +113,7 @@ impl AdminConn {
         .await
     }
 
-    /// Carries out a statement whose text holds a secret; errors say `what` instead, and leave out mysqld's own words.
+    /// Executes a statement that contains a secret. Errors show `what` instead, and omit mysqld's message.
     pub async fn execute_secret(
         &mut self,
         what: &str,
@@ -150,12 +149,12 @@ impl AdminConn {
             .await
     }
 
-    /// The first row of a query, by column names: for SHOW statements.
+    /// Returns a query's first row, whose columns can be read by name. Used for SHOW statements.
     pub async fn row(&mut self, query: &str) -> Result<Option<Row>, AdminError> {
         self.row_within(query, QUERY_TIMEOUT).await
     }
 
-    /// The first row of a query that may take longer.
+    /// Returns a query's first row, with the given timeout.
     pub async fn row_within(
         &mut self,
         query: &str,
@@ -165,7 +164,7 @@ impl AdminConn {
             .await
     }
 
-    /// The rows of several queries that travel together, in their order.
+    /// Sends several queries in one round trip and returns their result sets in order.
     pub async fn row_sets(&mut self, queries: &str) -> Result<Vec<Vec<Row>>, AdminError> {
         self.limited(queries, QUERY_TIMEOUT, async |conn| {
             let mut result = conn.query_iter(queries).await?;
@@ -178,7 +177,7 @@ impl AdminConn {
         .await
     }
 
-    /// Several statements as one transaction.
+    /// Executes several statements in one transaction.
     pub async fn transaction(
         &mut self,
         statements: &[String],
@@ -199,7 +198,7 @@ impl AdminConn {
         self.conn.as_ref().map(Conn::id)
     }
 
-    /// Whether it can still be used.
+    /// Whether the connection is still usable.
     pub fn is_open(&self) -> bool {
         self.conn.is_some()
     }
@@ -217,14 +216,14 @@ impl AdminConn {
             ));
         };
         match timeout(limit, call(&mut conn)).await {
-            // The connection is dropped with its late statement.
+            // The connection is dropped, because its timed-out statement may still be running.
             Err(_) => Err(late(what, limit)),
             Ok(Ok(value)) => {
                 self.conn = Some(conn);
                 Ok(value)
             }
             Ok(Err(mysql_async::Error::Server(error))) => {
-                // Being shut down and killed are told by an error too, as the connection's last words.
+                // These errors report a shutdown or a KILL, after which mysqld closes the connection.
                 if !matches!(error.code, 1053 | 1927 | 3169) {
                     self.conn = Some(conn);
                 }

@@ -13,20 +13,20 @@ use super::{
 };
 use crate::guard::{sync_parent, write_durably};
 
-/// Whom views, routines, triggers and events run as, and the roles that they may have.
+/// Selects the definers of views, routines, triggers and events, and the roles that they may have.
 const NEEDED: &str = "SELECT CAST(definer AS BINARY) FROM information_schema.views \
     UNION SELECT CAST(definer AS BINARY) FROM information_schema.routines \
     UNION SELECT CAST(definer AS BINARY) FROM information_schema.triggers \
     UNION SELECT CAST(definer AS BINARY) FROM information_schema.events \
     UNION SELECT CAST(CONCAT(from_user, '@', from_host) AS BINARY) FROM mysql.role_edges";
 const FOREIGN: &str = "user NOT LIKE 'mysql.%' AND (user, host) <> ('root', 'localhost')";
-/// What MySQL gives its own system accounts: no password has this hash.
+/// The hash that MySQL gives its own system accounts. No password matches it.
 const NO_PASSWORD: &str = "$A$005$THISISACOMBINATIONOFINVALIDSALTANDPASSWORDTHATMUSTNEVERBRBEUSED";
 
-/// For the first start on the copy. The last statement ends the server.
+/// The statements for the first start on the cloned data. The last one shuts the server down.
 fn cleaning(follow: &Follow) -> String {
     [
-        // Such as a password policy that the agents' passwords do not meet. Ours are loaded by my.cnf.
+        // Removes, for example, a password policy that our passwords fail. Our plugins are loaded by my.cnf.
         "DELETE FROM mysql.component".to_owned(),
         "DELETE FROM mysql.plugin".to_owned(),
         "RESET REPLICA ALL".to_owned(),
@@ -49,7 +49,7 @@ fn cleaning(follow: &Follow) -> String {
 }
 
 impl Init<'_> {
-    /// mysqld may not make a folder beside its own, so the copy lies in one that is made for it.
+    /// The parent directory of the clone. mysqld may lack permission to create one next to its data directory.
     fn yard(&self) -> PathBuf {
         self.settings.layout.mysql_dir.with_added_extension("copy")
     }
@@ -69,7 +69,7 @@ impl Init<'_> {
         Staged::new(&self.settings.layout, &format!("follow-{}", follow.id))
     }
 
-    /// Makes room for a copy, and says into which new folder it goes.
+    /// Prepares the parent directory for a clone, and returns the new directory that CLONE is to create.
     pub async fn make_room(&self, follow: &Follow) -> Result<PathBuf, InitError> {
         let (yard, dir) = (self.yard(), self.yard().join("data"));
         self.staged(follow)
@@ -85,7 +85,7 @@ impl Init<'_> {
         Ok(dir)
     }
 
-    /// Puts the copy in the place of the tablet's data, which are kept aside. The tablet's mysqld must be down.
+    /// Replaces the tablet's data with the clone, and keeps the old data aside. The tablet's mysqld must be down.
     pub async fn adopt(&self, follow: &Follow) -> Result<(), InitError> {
         let (live, dir) = (&self.settings.layout.mysql_dir, self.yard().join("data"));
         let settings = &self.at(dir.clone());

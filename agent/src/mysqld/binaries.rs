@@ -11,17 +11,17 @@ use tokio::{process::Command, time::timeout};
 
 use super::version::{Version, VersionError};
 
-/// Printing a version takes milliseconds; a disk that does not answer must not hang the agent's start.
+/// `mysqld --version` takes milliseconds. The timeout keeps a stalled disk from hanging the agent's start.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The programs of one installation.
+/// The programs of one MySQL installation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Binaries {
     pub mysqld: PathBuf,
     pub version: Version,
 }
 
-/// Why there is no server to supervise.
+/// Why no usable mysqld was found.
 #[derive(Debug, thiserror::Error)]
 pub enum BinariesError {
     #[error(
@@ -36,8 +36,8 @@ pub enum BinariesError {
 }
 
 impl Binaries {
-    /// Searches the configured prefix and nothing else; without one VT_MYSQL_PREFIX, the default prefix and PATH, in
-    /// this order. The first mysqld that is found must do: passing over it would run a server that nobody expects.
+    /// Searches only the configured prefix or, without one, VT_MYSQL_PREFIX, the default prefix and PATH, in this
+    /// order. The first mysqld found must be usable: skipping it would run an unexpected server.
     pub async fn find(prefix: Option<&Path>) -> Result<Self, BinariesError> {
         let places = places(prefix);
         for place in &places {
@@ -56,7 +56,7 @@ impl Binaries {
         Err(BinariesError::Absent { searched })
     }
 
-    /// A program that is installed beside mysqld, as `mysqlbinlog`.
+    /// Finds a program that is installed next to mysqld, such as `mysqlbinlog`.
     pub fn beside(&self, program: &str) -> Option<PathBuf> {
         let directory = self.mysqld.parent()?;
         let places = [
@@ -85,7 +85,7 @@ fn places(prefix: Option<&Path>) -> Vec<PathBuf> {
     }
     let path = set("PATH").unwrap_or_default();
     places.extend(env::split_paths(&path).map(|directory| directory.join("mysqld")));
-    // Not on the PATH of people who are not root.
+    // /usr/sbin is not on the PATH of non-root users.
     places.push(PathBuf::from("/usr/sbin/mysqld"));
     places
 }
@@ -97,7 +97,7 @@ async fn ask_version(mysqld: &Path) -> Result<Version, BinariesError> {
     };
     let asked = Command::new(mysqld)
         .args(["--no-defaults", "--version"])
-        // mysqld tells a service manager when it ends, even here; that is for the agent alone to tell.
+        // mysqld would notify systemd of its exit, even after `--version`. Only the agent may notify systemd.
         .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::null())
         .kill_on_drop(true)
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_configured_prefix_is_taken_or_refused() {
+    async fn the_mysqld_in_the_configured_prefix_is_used_or_rejected_with_a_reason() {
         let found = found_in_prefix_with(Some("echo 'mysqld  Ver 8.4.3 for Linux'")).await;
         assert_eq!(found.unwrap().version.to_string(), "8.4.3");
 

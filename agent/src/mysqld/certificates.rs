@@ -13,18 +13,18 @@ use vt_tls::live::Live;
 use super::admin_conn::{AdminConn, AdminError};
 use crate::config::Secret;
 
-/// A login may have to wait while an account statement does; and files that do not fit may be mended.
+/// A failed reload is retried: an account statement may block the login, or mismatched files may be fixed.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
-/// It reads two small files.
+/// The timeout of the TLS reload, which only reads two small files.
 const RELOAD_LIMIT: Duration = Duration::from_secs(5);
 
-/// Tells the mysqld behind `socket` of each change, for ever. It begins with a reload, because the files may have
-/// changed while no agent ran.
+/// Makes the mysqld at `socket` reload its TLS files after each change; never returns. It reloads once at the start,
+/// because the files may have changed while no agent was running.
 pub async fn renew(mut live: Live, socket: PathBuf, password: Secret) {
     loop {
         while let Err(error) = reload(&socket, &password).await {
             if matches!(error, AdminError::Unreachable(_)) {
-                // It reads them when it starts.
+                // mysqld is down, and will read the files when it starts.
                 break;
             }
             tracing::warn!(%error, "mysqld could not reload its TLS certificate and keeps the old one; retrying");
@@ -54,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes an agent's certificate that expires in this year, from a new CA.
+    /// Writes an agent certificate that is signed by a new CA and expires in `year`.
     fn issue(files: &TlsFiles, year: i32) {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -17,32 +17,32 @@ use super::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// Between two looks at the progress.
+/// The interval between two checks of CLONE's progress.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
-/// Between two words in the log about it.
+/// The interval between two progress messages in the log.
 const TOLD_PAUSE: Duration = Duration::from_secs(10);
-/// A copy of which nothing is seen to go on for so long is broken off. Dropping what was there and syncing what came show no bytes.
+/// A clone without visible progress for this long is aborted. Dropping old data and syncing new data show none.
 pub const STALLED_LIMIT: Duration = Duration::from_secs(3_600);
-/// Above what any copy takes that goes on.
+/// The timeout of the CLONE statement: longer than any clone that makes progress.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// Between two questions whether the donor is the same: CLONE waits for 5 s before it connects again.
+/// The interval between checks that the donor has not restarted. CLONE waits 5 s before it reconnects.
 const DONOR_PAUSE: Duration = Duration::from_millis(200);
-/// How long a donor may be silent: a copy of terabytes is not to end for less.
+/// How long the donor may take to answer a check. A short stall must not abort a clone of terabytes.
 const DONOR_ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// mysqld's errors at the end of a clone that went well: it cannot restart by itself, or broke the connection for it.
+/// The error after a successful clone when mysqld cannot restart itself. The connection may also just break.
 const RESTART_FAILED: u16 = 3707;
-/// It is still at another copy: one whose agent has ended.
+/// The error when mysqld is still running another clone, started by an agent that has since exited.
 const COPY_UNDER_WAY: u16 = 3634;
 const CONNECTION_LOST_CODES: [u16; 2] = [2006, 2013];
 
 /// How a clone ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cloned {
-    /// The data is there and mysqld ends, to be started again by its guard; where the guard had adopted it, by the agent.
+    /// The data is cloned and mysqld is exiting. The guard restarts it, or the agent if the guard had adopted it.
     Restarting,
 }
 
-/// Why there is no copy. The data that was there before may be gone.
+/// Why a clone failed. The previous data may be gone.
 #[derive(Debug, thiserror::Error)]
 pub enum CloneError {
     #[error(transparent)]
@@ -54,7 +54,7 @@ pub enum CloneError {
 }
 
 impl CloneError {
-    /// Whether mysqld may still be at it: then nothing but its own end is sure to end the copy.
+    /// Whether mysqld may still be cloning. If so, only stopping mysqld is certain to end the clone.
     pub fn may_go_on(&self) -> bool {
         match self {
             Self::Stalled { .. } | Self::DonorLost { .. } => true,
@@ -65,7 +65,7 @@ impl CloneError {
     }
 }
 
-/// Bytes copied so far and in all, as mysqld estimates, and how many of its stages are over.
+/// The bytes copied so far, mysqld's estimate of the total, and the number of completed stages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Progress {
     copied_bytes: u64,
@@ -73,10 +73,10 @@ struct Progress {
     stages: u64,
 }
 
-/// Copies the donor's data over ours: with a connection that is used up, one to the donor, and the login of those that ask for the progress.
+/// Replaces our data with the donor's. Takes a local connection, one to the donor, and a login for progress checks.
 ///
-/// A copy does not outlive its donor's mysqld. CLONE would connect again, and where the next life of the donor is copied by another server at
-/// that moment, it takes that copy for its own, whose number is the same, and waits without end (MySQL 9.7.4).
+/// The clone fails if the donor's mysqld exits. CLONE would reconnect, and if another server is cloning the restarted
+/// donor at that moment, it mistakes that clone, which has the same id, for its own and hangs (MySQL 9.7.4).
 pub async fn clone_from(
     (mut conn, donors): (AdminConn, Conn),
     login: (&Path, &str),
@@ -138,7 +138,7 @@ pub async fn trust(conn: &mut AdminConn, ca: Option<&Path>) -> Result<(), AdminE
         .await
 }
 
-/// Copies an old server into a new folder. mysqld goes on with its own data.
+/// Clones a server outside the cluster into a new directory. mysqld keeps running on its own data.
 pub async fn clone_beside(
     mut conn: AdminConn,
     login: (&Path, &str),
@@ -167,7 +167,7 @@ pub async fn clone_beside(
     }
 }
 
-/// Tells how far the copy is, and returns when nothing of it is seen to go on. An answer that is late ends its connection, and no copy.
+/// Logs the clone's progress, and returns when it stalls. A timed-out check closes only its own connection.
 async fn stall((socket, admin): (&Path, &str), limit: Duration) {
     let mut observer = None;
     let (mut last, mut moved) = (Progress::default(), Instant::now());
@@ -195,7 +195,7 @@ async fn stall((socket, admin): (&Path, &str), limit: Duration) {
     }
 }
 
-/// Asks the donor again and again over the same connection, which ends with its mysqld, and once more when the copy is over.
+/// Pings the donor until the clone is over, then once more. It uses one connection, so a restart is an error.
 async fn outlive(mut donors: Conn, is_over: &AtomicBool) -> Result<(), mysql_async::Error> {
     loop {
         let is_last = is_over.load(Ordering::Relaxed);
@@ -208,8 +208,8 @@ async fn outlive(mut donors: Conn, is_over: &AtomicBool) -> Result<(), mysql_asy
     }
 }
 
-/// Rolls back what is prepared by XA: its locks would keep the old tables from being dropped, without end. Past the binary log:
-/// the copy has its own answer to whether they commit.
+/// Rolls back prepared XA transactions, whose locks would block dropping the old tables forever. The rollback is not
+/// written to the binary log, because the cloned data determines whether they commit.
 async fn end_prepared(conn: &mut AdminConn) -> Result<(), AdminError> {
     let prepared: Vec<(i64, usize, usize, String)> = conn.rows("XA RECOVER CONVERT XID").await?;
     if prepared.is_empty() {
@@ -248,7 +248,7 @@ async fn read_progress(observer: &mut AdminConn) -> Result<Progress, AdminError>
     })
 }
 
-/// Whether the data that mysqld runs on came whole from a clone, asked after its restart; the text says why not.
+/// Checks after mysqld's restart that its data comes from a completed clone. The inner error says why not.
 pub async fn verify(conn: &mut AdminConn) -> Result<Result<(), String>, AdminError> {
     let query =
         "SELECT state, error_no, COALESCE(error_message, '') FROM performance_schema.clone_status";
@@ -273,7 +273,7 @@ mod tests {
     };
     use vt_kit::eventually;
 
-    /// Transactions that are prepared and whose session is gone: they hold their locks for ever.
+    /// Leaves prepared XA transactions without a session, which hold their locks indefinitely.
     async fn leave_prepared(tablet: &TestTablet) {
         let mut admin = tablet.admin().await;
         admin
@@ -300,7 +300,7 @@ mod tests {
         }
     }
 
-    /// The donor is open and has a table.
+    /// Starts two tablets. The donor is writable and has a table.
     async fn donor_and_recipient() -> (TestTablet, TestTablet) {
         let (donor, recipient) =
             tokio::join!(TestTablet::up("zone1-100"), TestTablet::up("zone1-101"));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_clone_replaces_the_data_and_starts_again_by_the_guard() {
+    async fn a_clone_replaces_the_data_and_the_guard_restarts_mysqld() {
         let (donor, recipient) = donor_and_recipient().await;
         let mut source = donor.admin().await;
         source.carry_out(&["INSERT INTO d.t VALUES (42)"]).await;
@@ -385,7 +385,7 @@ mod tests {
             crate::mysqld::init::Prepared::Found
         );
 
-        // A donor that refuses is told in its own words, without the password.
+        // If the donor refuses, the error has its message but not the password.
         let refused = copy_over(&donor, &recipient, "secret").await;
         let text = refused.unwrap_err().to_string();
         assert!(
@@ -396,7 +396,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "make long SUITE=servers"]
-    async fn a_copy_that_does_not_go_on_is_broken_off() {
+    async fn a_stalled_clone_is_aborted() {
         let (donor, recipient) = donor_and_recipient().await;
         let insert = "INSERT INTO d.t VALUES (1)".to_owned();
         let writing = donor.write_unacknowledged(insert).await;
@@ -407,20 +407,20 @@ mod tests {
         assert!(matches!(error, CloneError::Stalled { .. }), "{error}");
         assert!(error.may_go_on());
 
-        // mysqld is still at it, as it is where an agent has ended beside a copy: no other begins before its end.
+        // mysqld is still cloning, as after an agent exits during a clone, so a second clone is refused.
         let error = copy_over(&donor, &recipient, password).await.unwrap_err();
         assert!(error.to_string().contains("3634"), "{error}");
         assert!(error.may_go_on());
-        // An agent that comes back closes the server before all else.
+        // A restarted agent first makes the server read-only.
         let close = "SET GLOBAL super_read_only = ON";
         recipient.admin().await.carry_out(&[close]).await;
         donor.kill().await;
         writing.await.unwrap().unwrap_err();
     }
 
-    /// It begins, because commits of the donor wait, and the copy for them.
+    /// The clone starts but cannot finish, because it waits for the donor's unacknowledged commits.
     #[tokio::test]
-    async fn a_copy_ends_with_the_mysqld_of_its_donor() {
+    async fn a_clone_fails_when_the_donors_mysqld_exits() {
         let (donor, recipient) = donor_and_recipient().await;
         let insert = "INSERT INTO d.t VALUES (1)".to_owned();
         let writing = donor.write_unacknowledged(insert).await;
@@ -442,7 +442,7 @@ mod tests {
         assert!(error.may_go_on());
         writing.await.unwrap().unwrap_err();
 
-        // The end of mysqld ends it for certain, and the next copy is whole.
+        // Killing mysqld reliably ends the clone, and the next clone succeeds.
         recipient.kill().await;
         recipient.start().await;
         let cloned = copy_over(&donor, &recipient, password).await;

@@ -8,7 +8,7 @@ use super::{
 };
 
 const APPLIERS: &str = "('thread/sql/replica_sql', 'thread/sql/replica_worker')";
-/// Far more than the locks of all connections on a few tables.
+/// The row limit: far more than the locks that all connections hold on a few tables.
 const LOCKS_MAX: usize = 20_000;
 
 /// Object, mode, granted and event; then the session: id, user, applier, client, idle, and seconds in that state.
@@ -32,7 +32,7 @@ fn session_columns() -> String {
     )
 }
 
-/// Without those of `GET_LOCK`: applications wait for them on purpose.
+/// Lists contended metadata locks, except `GET_LOCK` locks, which applications wait for on purpose.
 pub async fn metadata_locks(conn: &mut AdminConn) -> Result<Vec<Lock>, AdminError> {
     let session = session_columns();
     let query = format!(

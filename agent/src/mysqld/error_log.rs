@@ -11,24 +11,24 @@ use super::{
 };
 use crate::{config::Secret, guard::process::LOG_LENGTH_MAX};
 
-/// A server in trouble writes some lines a second.
+/// How often the log's size is checked. A server in trouble writes a few lines per second.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
-/// Looks after the log until cancelled.
+/// Periodically rotates the error log if it is too large, until cancelled.
 pub async fn look_after(layout: Layout, password: Secret, cancel: CancellationToken) {
     loop {
         tokio::select! {
             () = cancel.cancelled() => return,
             () = sleep(LOOK_PERIOD) => {}
         }
-        // Where mysqld does not answer, its next start does it.
+        // If mysqld does not answer, the log is rotated at its next start.
         if let Err(error) = keep_bounded(&layout, password.expose()).await {
             tracing::debug!(%error, "cannot rotate mysqld's error log");
         }
     }
 }
 
-/// Begins a fresh log if the present one is large, or was renamed before mysqld was told. Returns whether it did.
+/// Starts a new log if the current one is too large, or was renamed but not reopened. Returns whether it did.
 pub(super) async fn keep_bounded(layout: &Layout, password: &str) -> Result<bool, AdminError> {
     let path = layout.error_log();
     let length = fs::metadata(&path).map(|found| found.len());
@@ -46,7 +46,7 @@ pub(super) async fn keep_bounded(layout: &Layout, password: &str) -> Result<bool
         tracing::warn!(path = %path.display(), %error, "mysqld's error log cannot be renamed and keeps growing");
         return Ok(false);
     }
-    // Without LOCAL a replica would have a transaction of its own.
+    // Without LOCAL, the FLUSH would be an errant transaction on a replica.
     conn.execute_within("FLUSH LOCAL ERROR LOGS", QUERY_TIMEOUT)
         .await?;
     Ok(true)

@@ -17,11 +17,11 @@ use vt_wire::binlog::{EVENT_HEADER_LENGTH, EventHeader, EventType, MAGIC};
 use super::{Layout, rewind::binlog_files};
 use crate::guard::{process, sync_parent};
 
-/// A format description and the event behind it; a file whose beginning is whole and longer has begun.
+/// How much of a file is read: enough for the format description and the next event.
 const LENGTH_MAX: u64 = 64 << 10;
 
-/// Takes the newest files out of the index and deletes them, as long as they have not begun; returns their names. Where mysqld runs this
-/// changes nothing.
+/// Removes the newest binary logs with incomplete headers from the index and the disk, and returns their names. Does
+/// nothing while mysqld runs.
 pub fn take_out(layout: &Layout) -> io::Result<Vec<String>> {
     if process::find_in(&layout.mysql_dir).is_some() {
         return Ok(Vec::new());
@@ -42,7 +42,7 @@ pub fn take_out(layout: &Layout) -> io::Result<Vec<String>> {
     let lines = fs::read_to_string(&path)?;
     let kept = lines.split_inclusive('\n').take(files.len());
     let kept_length: usize = kept.map(str::len).sum();
-    // The index first: a file that it does not name is nobody's.
+    // Update the index first, because mysqld ignores a file that it does not list.
     index.set_len(kept_length as u64)?;
     index.sync_all()?;
     for file in &taken {
@@ -53,7 +53,7 @@ pub fn take_out(layout: &Layout) -> io::Result<Vec<String>> {
     Ok(taken.iter().filter_map(name).collect())
 }
 
-/// Does the file lack the event that says which transactions came before? What cannot be read as a binary log has begun.
+/// Whether the file lacks the Previous_gtids event. Returns false if it cannot be parsed as a binary log.
 fn is_unbegun(path: &Path) -> io::Result<bool> {
     let mut bytes = Vec::new();
     File::open(path)?.take(LENGTH_MAX).read_to_end(&mut bytes)?;
@@ -67,7 +67,7 @@ fn is_unbegun(path: &Path) -> io::Result<bool> {
     Ok(is_format && split_event(behind).is_none() && (bytes.len() as u64) < LENGTH_MAX)
 }
 
-/// The first event's header and what is behind the event, if all of it is there.
+/// Returns the first event's header and the bytes after that event, if the event is complete.
 fn split_event(bytes: &[u8]) -> Option<(EventHeader, &[u8])> {
     let header = EventHeader::parse(bytes.get(..EVENT_HEADER_LENGTH)?).ok()?;
     let behind = bytes.get(usize::try_from(header.length).ok()?..)?;
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_that_have_not_begun_are_taken_out() {
+    fn only_the_newest_binary_logs_with_incomplete_headers_are_removed() {
         let format = [&MAGIC[..], &event(EventType::FORMAT_DESCRIPTION, 122)].concat();
         let before = event(EventType::PREVIOUS_GTIDS, 31);
         let begun = [&format[..], &before].concat();
@@ -100,7 +100,7 @@ mod tests {
                 vec![&begun, &format, &format],
                 &["binlog.000003".to_owned(), "binlog.000002".to_owned()],
             ),
-            // An older one was left by who did not look.
+            // An older incomplete file, left by a start without this check, is kept.
             (vec![&begun, &format, &begun], &nothing),
             (vec![&begun, &b"something else".to_vec()], &nothing),
         ] {
@@ -113,7 +113,7 @@ mod tests {
                 fs::write(layout.mysql_dir.join(&name), content).unwrap();
                 index.push_str(&format!("./{name}\n"));
             }
-            // The second name is that of a server that was killed over exchanging its index.
+            // The second name is left by a server that was killed while replacing its index.
             let names = ["binlog.index", "binlog.index_crash_safe"];
             let name = names[contents.len() % names.len()];
             fs::write(layout.mysql_dir.join(name), index).unwrap();

@@ -26,17 +26,17 @@ use crate::guard::{INITIALISING_FILE, process, remove_durably, write_durably};
 
 /// A slow disk takes minutes to write the 200 MiB of a fresh data directory; longer is a fault.
 pub(super) const INITIALISE_TIMEOUT: Duration = Duration::from_secs(600);
-/// The first start writes little.
+/// The timeout of the first start, which creates the accounts and writes little.
 const ACCOUNTS_TIMEOUT: Duration = Duration::from_secs(300);
-/// What a fresh data directory, its redo log and a first binary log need, with room to run.
+/// The free space needed for a new data directory, its redo log and a first binary log, with some headroom.
 pub const FREE_BYTES_MIN: u64 = 300 << 20;
-/// Files of a half-made data directory that are looked at when one left-over server is searched and ended.
+/// How many times to find and kill a leftover mysqld in an incomplete data directory.
 const LEFTOVER_ROUNDS_MAX: usize = 100;
 const LEFTOVER_WAIT: Duration = Duration::from_millis(100);
-/// Does no harm: the copy of an old server has installed a plugin that my.cnf loads too.
+/// A harmless error: data cloned from an outside server has a plugin installed that my.cnf also loads.
 const PLUGIN_LOADED_TWICE: &str = "[MY-013180]";
 
-/// Why there is no data directory to start mysqld on. Nothing was touched unless the text says so.
+/// Why no usable data directory exists. Nothing was modified unless the message says so.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     #[error("{}: {reason}", path.display())]
@@ -73,24 +73,24 @@ impl InitError {
     }
 }
 
-/// What is needed to make a data directory.
+/// The inputs for initialising a data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Init<'a> {
     pub settings: &'a Settings,
     pub binaries: &'a Binaries,
     pub passwords: &'a Passwords,
-    /// Whose data it is, as in `zone1-100`; a directory of somebody else is refused.
+    /// The tablet's alias, such as `zone1-100`. A directory that belongs to another tablet is refused.
     pub owner: &'a str,
-    /// Where fresh data lie that all tablets of this host may begin with, or are to lie; without it each makes its own.
+    /// The location of the template that this host's tablets share. If `None`, each initialises its own data.
     pub template: Option<&'a Path>,
 }
 
-/// What was found or done.
+/// Whether the data directory already existed or was just created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Prepared {
-    /// It is ours and complete; it may hold data.
+    /// The directory is complete and belongs to this tablet. It may hold data.
     Found,
-    /// It was made now, and holds nothing but the accounts.
+    /// The directory was just created, and holds only the accounts.
     Made,
 }
 
@@ -102,12 +102,12 @@ enum Contents {
 }
 
 impl Init<'_> {
-    /// Whether there is a data directory of ours already, or what speaks against one. Touches nothing.
+    /// Fails if the data directory cannot be used for this tablet. Changes nothing.
     pub fn check(&self) -> Result<(), InitError> {
         self.contents().map(|_| ())
     }
 
-    /// Makes the one that is there ready for a start. Where there is none, none is made.
+    /// Prepares the existing data directory for a start. Fails if there is none.
     pub fn find(&self) -> Result<(), InitError> {
         match self.contents()? {
             Contents::Ours => self.make_ready(),
@@ -117,14 +117,14 @@ impl Init<'_> {
         }
     }
 
-    /// Sees to it that there is one. Called while no mysqld is started by the guard.
+    /// Creates the data directory unless it exists. Called only while the guard is not running a mysqld.
     pub async fn prepare(&self) -> Result<Prepared, InitError> {
         let contents = self.contents()?;
         if contents == Contents::Ours {
             self.make_ready()?;
             return Ok(Prepared::Found);
         }
-        // All that can be refused is refused before anything is touched.
+        // Validate everything before modifying any file.
         let statements = accounts::statements(self.passwords)?;
         self.settings.render(Purpose::Run)?;
         let marker = self.marker();
@@ -146,7 +146,7 @@ impl Init<'_> {
         Ok(Prepared::Made)
     }
 
-    /// With a copy of what all tablets of this host begin with, or else with data of its own.
+    /// Fills the data directory from this host's template, or else initialises it from scratch.
     async fn fill(&self) -> Result<(), InitError> {
         if let Some(dir) = self.template {
             match self.copy_template(dir).await {
@@ -160,7 +160,7 @@ impl Init<'_> {
         self.initialise().await
     }
 
-    /// Of data that are whole. The marker may be left of an agent that was killed.
+    /// Prepares a complete data directory for a start. A killed agent may have left the marker behind.
     fn make_ready(&self) -> Result<(), InitError> {
         let marker = self.marker();
         remove_durably(&marker).map_err(InitError::io("cannot remove", &marker))?;
@@ -192,7 +192,7 @@ impl Init<'_> {
             Err(error) => return Err(InitError::io("cannot access", dir)(error)),
         };
         check_owner(dir, &found)?;
-        // First: data that are whole are never taken for anything else.
+        // Checked first, so that a complete data directory is never mistaken for an incomplete one.
         if self.is_ours()? {
             return Ok(Contents::Ours);
         }
@@ -213,7 +213,7 @@ impl Init<'_> {
         ))
     }
 
-    /// Whether the data are whole and this tablet's; those of another are refused.
+    /// Whether the directory is complete and belongs to this tablet. Fails if it belongs to another.
     fn is_ours(&self) -> Result<bool, InitError> {
         let dir = self.dir();
         let path = dir.join(OWNER_FILE);
@@ -279,7 +279,7 @@ impl Init<'_> {
     pub(super) fn make_directory(&self) -> Result<(), InitError> {
         let dir = self.dir();
         vt_store::create_folder(dir, 0o700).map_err(InitError::io("cannot create", dir))?;
-        // As root, for an account that mysqld changes to by itself.
+        // When running as root, give the directory to the user that mysqld switches to.
         if Uid::effective().is_root()
             && let Some(name) = &self.settings.user
             && let Ok(Some(user)) = User::from_name(name)
@@ -290,7 +290,7 @@ impl Init<'_> {
         Ok(())
     }
 
-    /// What an earlier agent began: its mysqld may still be at work.
+    /// Clears a directory that an earlier agent left incomplete, after killing any mysqld still running in it.
     pub(super) async fn clear_half_made(&self) -> Result<(), InitError> {
         let dir = self.dir();
         for _ in 0..LEFTOVER_ROUNDS_MAX {
@@ -341,7 +341,7 @@ impl Init<'_> {
         let mut init_file = OsString::from("--init-file=");
         init_file.push(&secret);
         let mut arguments = vec![init_file];
-        // Nobody else reaches it, and nothing it does is ever replicated.
+        // No client can connect to this mysqld, and its changes are never replicated.
         arguments.extend(
             [
                 "--skip-networking",
@@ -407,7 +407,7 @@ impl Init<'_> {
             .map_err(|error| failed(error.to_string()))?;
         let said = fs::read_to_string(&log).unwrap_or_default();
         let said = said + &String::from_utf8_lossy(&output.stderr);
-        // A failing account statement is only logged.
+        // mysqld only logs a failed account statement, so search its output for errors.
         let mut errors = said.lines().filter(|line| line.contains("[ERROR]"));
         let complaint = errors.find(|line| !line.contains(PLUGIN_LOADED_TWICE));
         match complaint {
@@ -418,7 +418,7 @@ impl Init<'_> {
     }
 }
 
-/// What mysqld does not mind in an empty directory: of the file system, or hidden.
+/// Whether mysqld tolerates this entry in an empty data directory: `lost+found` or a hidden file.
 fn is_no_data(name: &OsStr) -> bool {
     name == "lost+found" || name.as_encoded_bytes().starts_with(b".")
 }

@@ -9,9 +9,9 @@ use vt_agent_core::locks::conflicts;
 
 use super::admin_conn::{AdminConn, AdminError};
 
-/// Locks of rows, then those of tables' definitions and of `GET_LOCK`. It leaves `data_locks` alone, because reading that stalls a busy
-/// server. It goes by transactions, because the lock on a new row is listed under the thread that waits for it.
-/// Those who queue for one row make a pair with each other, hence the limits.
+/// Waits for row locks, then for metadata locks and `GET_LOCK`. It avoids `data_locks`, because reading that stalls a
+/// busy server. It joins on transactions, because the lock on a new row is listed under the thread that waits for it.
+/// Every two sessions in the queue for one row form a pair, hence the limits.
 const QUERY: &str = "(SELECT /*+ MAX_EXECUTION_TIME(400) */ waiter.trx_mysql_thread_id, holder.trx_mysql_thread_id \
     FROM performance_schema.data_lock_waits \
     JOIN information_schema.innodb_trx waiter ON waiter.trx_id = requesting_engine_transaction_id \
@@ -62,7 +62,7 @@ pub async fn find(socket: &Path, password: &str) -> Result<Vec<(u64, u64)>, Admi
     Ok(shortened(conn.rows(&query).await?))
 }
 
-/// Rows of a wanted mode, and the mode and status of a lock that keeps it waiting.
+/// SQL rows that pair a requested lock mode with the mode and status of a lock that blocks it.
 fn blocking_modes() -> Vec<String> {
     let mut rows = Vec::new();
     for (wanted, ahead) in YIELDS_TO {
@@ -77,8 +77,8 @@ fn blocking_modes() -> Vec<String> {
     rows
 }
 
-/// Drops the pair with a connection that waits only for those that the waiter has a pair with anyway. That hides no cycle, and spares
-/// the leader from following every pair of a long queue on the thread of raft.
+/// Drops the pair (A, B) if B waits only for connections that A also waits for. This hides no cycle, and saves the
+/// leader from following every pair of a long queue on its Raft thread.
 fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     let mut holders = BTreeMap::<u64, BTreeSet<u64>>::new();
     for (waiter, holder) in &pairs {
@@ -96,13 +96,13 @@ fn shortened(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_waiting_holder_of_a_shared_lock_stays_beside_an_idle_one() {
+    fn a_wait_is_kept_if_the_holder_itself_waits_for_a_different_connection() {
         let pairs = vec![(1, 2), (1, 3), (3, 4)];
         assert_eq!(super::shortened(pairs.clone()), pairs);
     }
 
     #[test]
-    fn a_queue_keeps_one_pair_for_each_who_waits() {
+    fn a_lock_queue_is_reduced_to_one_pair_per_waiter() {
         let queue = (1..100).flat_map(|waiter| (0..waiter).map(move |holder| (waiter, holder)));
         let behind_a_waiter = [(500, 7)];
         let expected = (1..100).map(|waiter| (waiter, 0)).chain(behind_a_waiter);

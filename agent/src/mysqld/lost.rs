@@ -21,14 +21,14 @@ use vt_proto::{
 
 use super::rewind::{METADATA_FILE, READABLE_FILE};
 
-/// Between two scans. They only have to notice what an operator removes.
+/// The interval between scans. They only have to notice files that an operator removes.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Told in each report, five times a second: a host loses its primary seldom, and operators look at the newest first.
+/// The most entries per report (five a second). A host rarely loses its primary, and the newest matter most.
 const LOST_MAX: usize = 16;
-/// A description takes some hundred bytes.
+/// The size limit of a metadata file, which normally has a few hundred bytes.
 const METADATA_BYTES_MAX: u64 = 16 << 10;
 
-/// What is read of a description.
+/// The fields that are read from a metadata file.
 #[derive(Deserialize)]
 struct Metadata {
     epoch: u64,
@@ -68,7 +68,7 @@ impl LostScanner {
         scanner
     }
 
-    /// Never waits for the disk.
+    /// Returns the result of the latest scan, without waiting for the disk.
     pub fn latest(&self) -> Lost {
         self.latest.borrow().clone()
     }
@@ -88,7 +88,7 @@ impl LostScanner {
     }
 }
 
-/// The newest that are kept, oldest first, and how many more there are.
+/// Lists the newest sets of saved transactions, oldest first, and counts the remaining ones.
 pub fn list(directory: &Path) -> Lost {
     let Ok(entries) = fs::read_dir(directory) else {
         return Lost::default();
@@ -112,7 +112,7 @@ pub fn list(directory: &Path) -> Lost {
     }
 }
 
-/// What lies there is told also where its description cannot be read: then by its name alone.
+/// Describes one directory of lost transactions. If its metadata is unreadable, only its name is used.
 fn describe(directory: &Path) -> LostTransactions {
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     let epoch = name.split('-').next().and_then(|epoch| epoch.parse().ok());
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_there_is_told_newest_last_and_within_a_bound() {
+    fn list_returns_a_limited_number_of_the_newest_entries_oldest_first() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(list(directory.path()), Lost::default());
         assert_eq!(list(&directory.path().join("none")), Lost::default());
@@ -173,7 +173,7 @@ mod tests {
                 r#"{{"epoch": {epoch}, "gtids": "{gtids}", "transactions": 3, "length_bytes": 99,
                     "cut_at_utc": "2026-01-01T00:00:00Z", "binlog_file": "binlog.000001"}}"#
             );
-            // The last one was not described before the host ended.
+            // The last directory has no metadata, as if the host had crashed before writing it.
             if epoch < 18 {
                 fs::write(kept.join(METADATA_FILE), metadata).unwrap();
                 fs::write(kept.join(READABLE_FILE), "").unwrap();

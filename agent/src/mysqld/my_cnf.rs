@@ -15,46 +15,46 @@ use std::{
 use super::{Layout, safe_settings, version::Version};
 use crate::guard::{SOCKET_PATH_LENGTH_MAX, write_durably};
 
-/// A user's file that is longer is none.
+/// The size limit of the user's include file.
 const INCLUDE_LENGTH_MAX: u64 = 1 << 20;
-/// Longer than any outage: with a finite time a primary would fall back to acknowledging alone.
+/// Longer than any outage: when the semi-sync timeout expires, a primary commits without acknowledgements.
 const SEMI_SYNC_TIMEOUT_MS: u64 = 1_000_000_000_000_000_000;
 
-/// So long a tablet may be away without needing a copy.
+/// Binary log retention, which is how long a tablet may be down without needing a clone.
 const BINLOG_EXPIRE_S: &str = "604800";
-/// Connections that mysqld takes, unless a user's file says otherwise.
+/// mysqld's `max_connections`, unless the include file sets it.
 const CONNECTIONS_MAX: &str = "512";
-/// So many of them one account cannot have. Commits that wait for an acknowledgement may hold all that the routers' account gets, and
-/// the replica that is to give it needs a way in.
+/// At most this many connections are kept beyond one account's limit. Commits that wait for an acknowledgement may hold
+/// all connections of the routers' account, and the acknowledging replica must still be able to connect.
 const CONNECTIONS_KEPT_MAX: u32 = 32;
 
-/// What differs from tablet to tablet.
+/// The mysqld settings that differ between tablets.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub layout: Layout,
     pub version: Version,
-    /// Unique in the cluster: it follows from the alias.
+    /// Derived from the alias, so unique in the cluster.
     pub server_id: u32,
-    /// How others reach this host.
+    /// The address at which other hosts reach this one.
     pub host: String,
     pub port: u16,
-    /// As in `128M`.
+    /// A size such as `128M`.
     pub innodb_buffer_pool_size: Option<String>,
-    /// The user's file.
+    /// The user's include file.
     pub include: Option<PathBuf>,
-    /// The account mysqld changes to; needed where the agent runs as root, see [`default_user`].
+    /// The OS user that mysqld switches to. Needed if the agent runs as root; see [`default_user`].
     pub user: Option<String>,
 }
 
-/// What the file is for.
+/// Whether the my.cnf is for initialising a data directory or for a normal start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Making a data directory: plugins are not loaded then, and their settings unknown.
+    /// Initialising a data directory. Plugins are not loaded then, so their settings are unknown to mysqld.
     Initialise,
     Run,
 }
 
-/// Why there is no my.cnf.
+/// Why my.cnf could not be rendered or written.
 #[derive(Debug, thiserror::Error)]
 pub enum MyCnfError {
     #[error("cannot write {}: {source}", path.display())]
@@ -75,7 +75,7 @@ pub enum MyCnfError {
 }
 
 impl Settings {
-    /// Checks everything and writes the file for `purpose`; returns where.
+    /// Validates the settings, writes the my.cnf for `purpose` and returns its path.
     pub fn write(&self, purpose: Purpose) -> Result<PathBuf, MyCnfError> {
         let path = match purpose {
             Purpose::Initialise => self.layout.data_dir.join("my-initialise.cnf"),
@@ -89,7 +89,7 @@ impl Settings {
         Ok(path)
     }
 
-    /// The text of the file.
+    /// Returns the contents of my.cnf.
     pub fn render(&self, purpose: Purpose) -> Result<String, MyCnfError> {
         let socket = self.layout.socket();
         if socket.as_os_str().len() > SOCKET_PATH_LENGTH_MAX {
@@ -109,7 +109,7 @@ impl Settings {
         }
         text.push_str("[mysqld]\n");
         for (key, value) in safe_settings::corrections(&include_text(self.include.as_deref())) {
-            // Not every release knows all of them.
+            // `loose_`, because not every MySQL release knows all of these settings.
             let _ = writeln!(text, "loose_{key}={value}");
         }
         for (key, value) in owned {
@@ -118,22 +118,22 @@ impl Settings {
         Ok(text)
     }
 
-    /// What a user's file may change.
+    /// The default settings, which the include file may override.
     fn defaults(&self, purpose: Purpose) -> Vec<(&'static str, String)> {
         let mut defaults: Vec<(&str, String)> = [
             ("skip_name_resolve", "ON"),
             ("max_connections", CONNECTIONS_MAX),
             // A router keeps up to 128 prepared statements on each of its connections.
             ("max_prepared_stmt_count", "65536"),
-            // A host that was cut off must never come back into a denial of service by its own retries.
+            // A host that was cut off must not be blocked because of its own failed connection attempts.
             ("max_connect_errors", "1000000"),
             ("binlog_expire_logs_seconds", BINLOG_EXPIRE_S),
-            // Readers of a stream get the names of columns and the members of ENUM and SET from the log.
+            // Stream clients read column names and the members of ENUM and SET from the binary log.
             ("binlog_row_metadata", "FULL"),
-            // The commits of many writers share one sync on the primary; an applier with fewer workers than writers falls behind, and
-            // a failover waits for what it has not applied.
+            // On the primary, many commits share one fsync. An applier with fewer workers than there are writers falls
+            // behind, and a failover has to wait until it catches up.
             ("replica_parallel_workers", "16"),
-            // CLONE leaves them empty. MyISAM and MEMORY are not among them, for temporary tables are made of these.
+            // CLONE leaves tables of these engines empty. MyISAM and MEMORY stay enabled for temporary tables.
             (
                 "disabled_storage_engines",
                 "ARCHIVE,BLACKHOLE,CSV,FEDERATED,MRG_MYISAM",
@@ -165,11 +165,11 @@ impl Settings {
         let pool = self.innodb_buffer_pool_size.as_deref().unwrap_or("128M");
         defaults.push(("innodb_buffer_pool_size", pool.to_owned()));
         if self.version.has_native_foreign_keys_setting() {
-            // Loose, because Oracle means to remove it.
+            // `loose_`, because Oracle plans to remove this setting.
             defaults.push(("loose_innodb_native_foreign_keys", "ON".to_owned()));
         }
         if self.version.has_redo_log_capacity() {
-            // It grows at the next start; until then it is only written and copied.
+            // The redo log starts small, because it is only written and copied until the next start enlarges it.
             let capacity = match purpose {
                 Purpose::Initialise => "8M",
                 Purpose::Run => "128M",
@@ -179,7 +179,7 @@ impl Settings {
         defaults
     }
 
-    /// How many connections mysqld takes, by the user's file or by ours. What is wrong with the file is told where it is checked.
+    /// `max_connections` from the include file, or the default. `check_include` reports errors in the file.
     fn connections_max(&self) -> u32 {
         number(self.include.as_deref(), "max_connections", CONNECTIONS_MAX)
     }
@@ -201,8 +201,8 @@ impl Settings {
             owned.push(("user", user.clone()));
         }
         owned.extend(FIXED.iter().map(|(key, value)| (*key, (*value).to_owned())));
-        // Who may log in may also set the own password, and all clients of the routers share an account: they do not know its password.
-        // Users' files that say otherwise are from before, and are not refused for it.
+        // Any account may change its own password, and the routers' clients share one whose password they do not know.
+        // Older include files that set this differently are overridden, not rejected.
         owned.push(("password_require_current", "ON".into()));
         if self.version.has_parallel_type_setting() {
             owned.push(("replica_parallel_type", "LOGICAL_CLOCK".into()));
@@ -223,7 +223,7 @@ impl Settings {
     }
 }
 
-/// Whether mysqld can take this file of the user, and nothing in it is ours to set.
+/// Checks that mysqld can read the user's include file, and that it has no setting that Vitrail controls.
 pub fn check_include(path: &Path) -> Result<(), MyCnfError> {
     let refuse = |reason: String| MyCnfError::Include {
         path: path.to_owned(),
@@ -254,12 +254,12 @@ pub fn check_include(path: &Path) -> Result<(), MyCnfError> {
     })
 }
 
-/// How long binary logs are kept, by the user's file or by ours.
+/// The binary log retention from the include file, or the default.
 pub fn binlog_expire_s(include: Option<&Path>) -> u64 {
     number(include, "binlog_expire_logs_seconds", BINLOG_EXPIRE_S)
 }
 
-/// Empty if there is none, or if it cannot be read: [`check_include`] reports that.
+/// The include file's text. Empty if there is none or it is unreadable, which [`check_include`] reports.
 pub fn include_text(include: Option<&Path>) -> String {
     let text = include.map(fs::read_to_string);
     text.and_then(Result::ok).unwrap_or_default()
@@ -275,7 +275,7 @@ fn number<T: std::str::FromStr + Default>(include: Option<&Path>, name: &str, ou
         .unwrap_or_default()
 }
 
-/// Settings that are the same everywhere and must be as they are.
+/// Settings that are the same on every tablet and must not be changed.
 const FIXED: &[(&str, &str)] = &[
     ("mysqlx", "OFF"),
     ("log_bin", "binlog"),
@@ -283,27 +283,27 @@ const FIXED: &[(&str, &str)] = &[
     ("log_replica_updates", "ON"),
     ("gtid_mode", "ON"),
     ("enforce_gtid_consistency", "ON"),
-    // Cutting the tail of a returning primary is sound only if each commit is in the binary log before the engine.
+    // Truncating a former primary's tail is safe only if each commit reaches the binary log before the engine.
     ("sync_binlog", "1"),
     ("innodb_flush_log_at_trx_commit", "1"),
     ("binlog_error_action", "ABORT_SERVER"),
-    // A newest file that names no transaction proves nothing: the one before it is read as well.
+    // If the newest binary log lists no GTIDs, mysqld must read the previous file as well.
     ("binlog_gtid_simple_recovery", "OFF"),
     ("replica_preserve_commit_order", "ON"),
-    // What was acknowledged stands in the relay log and nowhere else: recovery would throw it away.
+    // Acknowledged transactions may exist only in the relay log, which relay log recovery would discard.
     ("relay_log_recovery", "OFF"),
     ("skip_replica_start", "ON"),
-    // What a server has forgotten of its own it gets back from others. GTIDs see to it that nothing goes round in circles.
+    // Lets a server receive its own transactions again after losing them. GTIDs prevent replication loops.
     ("replicate_same_server_id", "ON"),
     ("super_read_only", "ON"),
     ("replica_net_timeout", "4"),
     ("rpl_stop_replica_timeout", "2"),
-    // Events run where the agent says so, not wherever a server happens to start.
+    // The agent enables the event scheduler on the right server; it must not start with every mysqld.
     ("event_scheduler", "OFF"),
-    // What somebody once persisted must not re-wire replication.
+    // An old SET PERSIST must not change the replication settings.
     ("persisted_globals_load", "OFF"),
     ("secure_file_priv", "NULL"),
-    // The client reads the file, with its own rights, and only where it said at its login that it may be asked.
+    // The client reads the file with its own permissions, and only if it enabled LOCAL INFILE at login.
     ("local_infile", "ON"),
     // The router's account has rights on every schema but the internal ones.
     ("partial_revokes", "ON"),
@@ -317,14 +317,14 @@ const PLUGINS: &[(&str, &str)] = &[
     ("plugin_load_add", "semisync_replica.so"),
     ("plugin_load_add", "mysql_clone.so"),
     ("plugin_load_add", "auth_socket.so"),
-    // Both off until the agent has drained, and knows who may acknowledge.
+    // Both stay off until the agent has applied the relay log and knows which replicas may acknowledge.
     ("rpl_semi_sync_source_enabled", "OFF"),
     ("rpl_semi_sync_replica_enabled", "OFF"),
     ("rpl_semi_sync_source_wait_no_replica", "ON"),
     ("rpl_semi_sync_source_wait_point", "AFTER_SYNC"),
 ];
 
-/// Owned in a user's file though the rendered file may not set them.
+/// Further settings that the include file must not set, although the rendered my.cnf may not contain them.
 const OWNED_BESIDES: &[&str] = &[
     "user",
     "plugin_load",
@@ -397,7 +397,7 @@ fn owned_keys(text: &str) -> Vec<String> {
     found.into_iter().collect()
 }
 
-/// Replicas connect by TLS, and find no source without it.
+/// Whether this setting disables TLS, which replicas need to connect to their source.
 fn turns_tls_off(key: &str, value: &str) -> bool {
     match key {
         "skip_ssl" | "disable_ssl" => true,
@@ -407,13 +407,13 @@ fn turns_tls_off(key: &str, value: &str) -> bool {
     }
 }
 
-/// A key as it is spelled here: option files know several ways.
+/// Normalises an option name: lower case, underscores, and no `loose_` prefix.
 fn plain_key(key: &str) -> String {
     let key = key.trim().to_ascii_lowercase().replace('-', "_");
     key.strip_prefix("loose_").unwrap_or(&key).to_owned()
 }
 
-/// MySQL's option files take `#` and quotes at some places for their own, and end values at line ends.
+/// Rejects a path that an option file cannot hold: `#` and quotes are special, and a newline ends the value.
 fn printable(path: &Path) -> Result<String, MyCnfError> {
     let text = path.to_str().unwrap_or_default();
     let is_plain = |c: char| !c.is_control() && !matches!(c, '#' | '"' | '\'' | '\\');
@@ -423,7 +423,7 @@ fn printable(path: &Path) -> Result<String, MyCnfError> {
     Ok(text.to_owned())
 }
 
-/// A host that is known by a loopback address serves nobody else.
+/// Binds only to loopback if the host's own address is a loopback address.
 fn bind_address(host: &str) -> &'static str {
     match host {
         "localhost" => "127.0.0.1",
@@ -433,8 +433,8 @@ fn bind_address(host: &str) -> &'static str {
     }
 }
 
-/// The account for mysqld where nobody named one: nothing to change unless we are root, then the owner of the agent's data
-/// directory. So a local cluster that root made runs as root, and an installed one as the account it was installed for.
+/// The OS user for mysqld if none is configured: none unless the agent is root, else the owner of the agent's data
+/// directory. So a local cluster made by root runs as root, and an installed one as its service account.
 pub fn default_user(data_dir: &Path) -> Option<String> {
     if !nix::unistd::Uid::effective().is_root() {
         return None;
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn owned_keys_come_after_the_users_file() {
+    fn settings_that_vitrail_controls_come_after_the_include_file() {
         let directory = tempfile::tempdir().unwrap();
         let include = directory.path().join("user.cnf");
         fs::write(
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn owned_keys_in_the_users_file_are_refused_in_any_spelling() {
+    fn controlled_settings_in_the_include_file_are_refused_in_any_spelling() {
         let cases = [
             ("sync_binlog=0", "sync_binlog"),
             ("  Sync-Binlog = 0", "sync_binlog"),
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_cannot_work_are_refused() {
+    fn overlong_socket_paths_and_paths_with_special_characters_are_refused() {
         let long = PathBuf::from(format!("/{}", "a".repeat(120)));
         let refused = settings(&long).render(Purpose::Run);
         assert!(

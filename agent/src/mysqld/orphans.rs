@@ -12,7 +12,7 @@ use super::admin_conn::{AdminConn, AdminError};
 const ERRORS: &str = "SELECT last_error_message FROM performance_schema.replication_applier_status_by_worker \
      WHERE last_error_number = 3678";
 
-/// Removes the directory that the applier has stopped at, if there is one.
+/// Removes the leftover schema directory that stopped the applier, if there is one.
 pub async fn remove(conn: &mut AdminConn, mysql_dir: &Path) -> Result<(), AdminError> {
     let messages: Vec<String> = conn.rows(ERRORS).await?;
     for message in &messages {
@@ -30,7 +30,7 @@ pub async fn remove(conn: &mut AdminConn, mysql_dir: &Path) -> Result<(), AdminE
     Ok(())
 }
 
-/// MySQL encodes every other character of a schema's name in its directory's.
+/// Extracts the directory name from the error. MySQL encodes all characters but letters, digits and `_` with `@`.
 fn directory(message: &str) -> Option<&str> {
     let (_, rest) = message.split_once("Schema directory './")?;
     let (name, _) = rest.split_once("' already exists")?;
@@ -41,7 +41,7 @@ fn directory(message: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_a_directory_in_the_data_directory_is_named() {
+    fn only_a_name_inside_the_data_directory_is_extracted_from_the_error() {
         for (path, expected) in [
             ("./vitrail", Some("vitrail")),
             ("./shop@0024_80", Some("shop@0024_80")),

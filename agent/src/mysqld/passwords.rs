@@ -1,8 +1,8 @@
-//! Follows changes of the credentials file, and says which statements give mysqld's accounts its passwords.
+//! Watches the credentials file, and builds the statements that give mysqld's accounts its passwords.
 //!
-//! A change has three steps, each finished on all hosts before the next: servers accept the new passwords too, hosts use
-//! them, servers forget the old ones. Each account carries the print of the passwords that it was given. So data that
-//! come from a clone or a backup, or an agent that was killed half-way, need no other record.
+//! A change has three steps, each finished on all hosts before the next: servers also accept the new passwords, hosts
+//! use them, servers discard the old ones. Each account stores a fingerprint of its passwords, so no other record is
+//! needed after a clone, a restore, or an agent that was killed half-way.
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
@@ -19,19 +19,19 @@ use super::{
 };
 use crate::config::{Config, Credentials, Password, PasswordFile};
 
-/// How soon a changed file is noticed.
+/// How often the credentials file is checked for changes.
 const PERIOD: Duration = Duration::from_secs(1);
 const ACCESS_DENIED: u16 = 1045;
-/// In place of a print, for an account whose passwords must be set whatever the file says.
+/// A placeholder fingerprint that forces an account's passwords to be set, whatever the file says.
 pub const UNKNOWN: &str = "unknown";
 
-/// The clause of ALTER USER that records a print.
+/// The ALTER USER clause that stores a password fingerprint.
 pub fn attribute(print: &str) -> String {
     format!("ATTRIBUTE '{{\"vitrail_passwords\": \"{print}\"}}'")
 }
 
-/// Leaves `account` with exactly these passwords. The one in use is accepted all the time. The first statement is
-/// needed because MySQL does not tell which of two passwords is the primary one.
+/// Statements that give `account` exactly these passwords; the one in use stays valid throughout. The first statement
+/// is needed because MySQL does not reveal which of two passwords is the primary one.
 pub fn set(account: &str, password: &Password, print: &str) -> [String; 2] {
     let then = match &password.second {
         Some(second) => format!("IDENTIFIED BY '{}' RETAIN CURRENT PASSWORD", quoted(second)),
@@ -44,16 +44,16 @@ pub fn set(account: &str, password: &Password, print: &str) -> [String; 2] {
     ]
 }
 
-/// The accounts that lack the passwords of a file.
+/// The accounts whose passwords do not match the credentials file.
 #[derive(Default)]
 pub struct Due {
-    /// For the internal accounts. They contain passwords.
+    /// The statements that update the internal accounts. They contain passwords.
     pub statements: Vec<String>,
-    /// The names of all others.
+    /// The names of the non-internal accounts that need new passwords.
     pub users: BTreeSet<String>,
 }
 
-/// Compares the accounts with the file. An account without a print has the one password that it was made with.
+/// Compares the accounts with the file. An account without a fingerprint still has only its initial password.
 pub async fn due(conn: &mut AdminConn, file: &PasswordFile) -> Result<Due, AdminError> {
     let query = format!(
         "SELECT user, host, COALESCE(user_attributes->>'$.metadata.vitrail_passwords', '') \
@@ -82,7 +82,7 @@ pub async fn due(conn: &mut AdminConn, file: &PasswordFile) -> Result<Due, Admin
     Ok(due)
 }
 
-/// Keeps the passwords of this process equal to the file's. The first look is over when this returns.
+/// Keeps this process's passwords in sync with the credentials file. Returns after the first check.
 pub async fn follow(config: &Config) {
     let socket = Layout::new(&config.data_dir, None).socket();
     let mut follower = Follower {
@@ -102,9 +102,9 @@ pub async fn follow(config: &Config) {
 
 struct Follower {
     credentials: Credentials,
-    /// None without a tablet.
+    /// mysqld's socket, or `None` if this host has no tablet.
     socket: Option<PathBuf>,
-    /// Those that were logged last.
+    /// The errors in the credentials file that were logged last.
     mistakes: Vec<String>,
 }
 
@@ -128,8 +128,8 @@ impl Follower {
         }
     }
 
-    /// Only the agent can give its own account a new password, so it must get in with whichever mysqld accepts: this
-    /// host may have missed a step, or have got its data from one that is a step ahead.
+    /// Picks whichever admin password mysqld accepts, because only the agent can change it: this host may have missed a
+    /// step, or have cloned its data from a host that is a step ahead.
     async fn choose_admin(&self) {
         let (admin, file) = (&self.credentials.admin, self.credentials.file());
         let Password { used, second } = &file.admin;
@@ -147,8 +147,8 @@ impl Follower {
     }
 }
 
-/// Whether the next step of a change must wait for this host. It reads the file, so that the answer is never about the
-/// step before.
+/// Whether the next step of a password change must wait for this host. It rereads the file, so that the answer never
+/// refers to the previous step.
 pub fn are_pending(config: &Config) -> bool {
     let credentials = &config.credentials;
     let file = credentials.file();
@@ -159,7 +159,7 @@ pub fn are_pending(config: &Config) -> bool {
     let Some((_, mysqld)) = &config.tablet else {
         return false;
     };
-    // Restored data have the passwords of the time when their restore began.
+    // Restored data has the passwords that were current when its restore began.
     let staged = staged::leftovers(&Layout::new(&config.data_dir, Some(&mysqld.data_dir)));
     !credentials.are_accepted()
         || credentials.admin.expose() != file.admin.used

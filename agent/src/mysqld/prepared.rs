@@ -11,11 +11,11 @@ use super::{
 };
 use crate::config::Credentials;
 
-/// A commit waits for its acknowledgement; the coordinator waits a little longer for the answer.
+/// The timeout of XA COMMIT or ROLLBACK, which awaits an acknowledgement. The coordinator's is a little longer.
 const END_LIMIT: Duration = Duration::from_secs(6);
 const LOGIN_LIMIT: Duration = Duration::from_secs(1);
 
-/// What XA RECOVER lists.
+/// Returns the transactions that XA RECOVER lists.
 pub async fn recover(conn: &mut AdminConn) -> Result<Vec<PreparedTransaction>, AdminError> {
     let rows: Vec<(i64, usize, usize, String)> = conn.rows("XA RECOVER CONVERT XID").await?;
     let read = |(format, global, _, data): (i64, usize, usize, String)| {
@@ -41,8 +41,8 @@ pub enum EndError {
     Admin(#[from] AdminError),
 }
 
-/// With the routers' account: a closed server takes such a commit all the same, and a demotion keeps applications away where something is
-/// prepared, so that nothing is committed behind it. `xid` is SQL.
+/// Commits or rolls back `xid`, given as SQL. It uses the routers' account: a read-only server still accepts XA COMMIT,
+/// so a demotion locks that account out if anything is prepared, and nothing commits afterwards.
 pub async fn end(
     socket: &Path,
     credentials: &Credentials,

@@ -13,20 +13,20 @@ use tokio::time::Instant;
 
 use super::admin_conn::{AdminConn, AdminError};
 
-/// What a probe by SQL found.
+/// The result of an SQL probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// It answered.
+    /// mysqld answered.
     Alive { took: Duration },
-    /// It answered that it takes no more connections: saturated, which is not dead.
+    /// mysqld answered that it accepts no more connections. It is saturated, not dead.
     Saturated { why: String },
-    /// The process takes the connection and does not answer in time.
+    /// mysqld accepts the connection but does not answer in time.
     Unresponsive { why: String },
-    /// Nobody listens, or it is starting or ending.
+    /// Nothing listens on the socket, or mysqld is starting or shutting down.
     Absent { why: String },
 }
 
-/// Asks on the held connection, so that no login can hang; opens one where there is none.
+/// Probes on the existing connection, because a login could hang. Connects only if there is none.
 pub async fn probe(held: &mut Option<AdminConn>, socket: &Path, password: &str) -> Liveness {
     let started = Instant::now();
     if held.as_ref().is_none_or(|conn| !conn.is_open()) {
@@ -54,7 +54,7 @@ pub async fn probe(held: &mut Option<AdminConn>, socket: &Path, password: &str) 
     }
 }
 
-/// What an error of the administrative connection says about mysqld.
+/// Derives mysqld's liveness from an error on the administrative connection.
 pub fn classify(error: &AdminError) -> Liveness {
     let why = error.to_string();
     match error {
@@ -63,7 +63,7 @@ pub fn classify(error: &AdminError) -> Liveness {
         AdminError::Refused {
             code: 1040 | 1203, ..
         } => Liveness::Saturated { why },
-        // It answers; what it says (a wrong password, say) is for people to read.
+        // mysqld is answering, so it is not dead. The error, such as a wrong password, is left to the operator.
         AdminError::Refused { code, .. } if *code != 1053 => Liveness::Saturated { why },
         AdminError::Refused { .. } | AdminError::Unreachable(_) | AdminError::Broken { .. } => {
             Liveness::Absent { why }
@@ -71,7 +71,7 @@ pub fn classify(error: &AdminError) -> Liveness {
     }
 }
 
-/// What became of a block that was written through to the disk.
+/// The result of a test write to the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
     Good,
@@ -79,17 +79,17 @@ pub enum Written {
     Failed(String),
 }
 
-/// What one write sends: a block aligned as any device wants it.
+/// The buffer of a test write, aligned for direct I/O on any device.
 #[repr(align(4096))]
 struct Block([u8; 4096]);
 
 static BLOCK: Block = Block([0x5a; 4096]);
 
-/// Writes a block to this file, past the page cache where the file system lets one, and through to the device. It may hang with
-/// the device, so it belongs on a thread that nobody waits for.
+/// Writes one block to this file synchronously, bypassing the page cache if the file system allows it. The call hangs
+/// if the device does, so run it on a thread that nothing waits for.
 pub fn write_block(path: &Path) -> Written {
     let through = match write_with(path, OFlag::O_DIRECT | OFlag::O_DSYNC) {
-        // Some file systems have no way past the page cache.
+        // Some file systems do not support O_DIRECT.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             write_with(path, OFlag::O_DSYNC)
         }
@@ -117,12 +117,12 @@ fn write_with(path: &Path, flags: OFlag) -> io::Result<()> {
         .mode(0o600)
         .custom_flags(flags.bits())
         .open(path)?;
-    // A file that keeps its block would not notice a full disk: it is given back first.
+    // Truncate first: overwriting an allocated block would succeed even on a full disk.
     file.set_len(0)?;
     file.write_all_at(&BLOCK.0, 0)
 }
 
-/// Free space of a directory's file system, for accounts without privileges.
+/// The free space that unprivileged users have on the directory's file system.
 pub fn disk_free_bytes(directory: &Path) -> io::Result<u64> {
     let found = nix::sys::statvfs::statvfs(directory)?;
     Ok(found.blocks_available() * found.fragment_size())
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_working_disk_is_good_and_a_missing_directory_fails() {
+    fn the_disk_probe_succeeds_on_a_working_disk_and_fails_in_a_missing_directory() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("disk-probe");
         for _ in 0..3 {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_apart() {
+    fn connection_errors_are_classified_as_saturated_absent_or_unresponsive() {
         let refused = |code| AdminError::Refused {
             what: "the login".to_owned(),
             code,

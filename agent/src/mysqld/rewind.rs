@@ -22,30 +22,30 @@ use crate::guard::{process, remove_durably, sync_parent, write_durably};
 
 pub mod binlog_files;
 
-/// The description beside a tail that is kept.
+/// The contents of the metadata file next to a saved tail.
 pub const METADATA_FILE: &str = "metadata.json";
-/// Its rows as pseudo-SQL, if they could be decoded.
+/// The file with the tail's rows as pseudo-SQL, if they could be decoded.
 pub const READABLE_FILE: &str = "tail.txt";
-/// What is kept in any case.
+/// The binary copy of the tail, which is always saved.
 pub const TAIL_FILE: &str = "tail.binlog";
-/// Decoding a tail for people may take long if it is large; the cut does not wait longer for it.
+/// The longest that the truncation waits for the tail to be decoded into readable text.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A larger tail is not decoded before the start: the text takes several times its size of the disk, and whoever wants it can make it
-/// from the binary copy.
+/// A larger tail is not decoded before mysqld starts: the text needs several times as much disk space, and can be
+/// generated later from the binary copy.
 const DUMP_TAIL_BYTES_MAX: u64 = 256 << 20;
 
-/// What became of a returning tablet's binary log.
+/// The result of truncating a former primary's binary log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rewind {
-    /// It has nothing that was not kept.
+    /// The binary log has no lost transactions.
     Nothing,
-    /// The tail is off, and the server will have a new uuid. After the start, `gtid_executed` must hold none of it.
+    /// The tail was truncated, and the server gets a new uuid. After the start, `gtid_executed` must not contain it.
     Cut(LostTail),
-    /// It cannot be undone here. Nothing was touched.
+    /// The lost transactions cannot be removed by truncation. The binary log was not modified.
     NeedsClone { why: String },
 }
 
-/// What was cut off, and where it is kept.
+/// The truncated transactions, and the directory in which they are saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostTail {
     pub gtids: GtidSet,
@@ -53,7 +53,7 @@ pub struct LostTail {
     pub directory: PathBuf,
 }
 
-/// Why it could not be found out, or not be done.
+/// Why the tail could not be found or truncated.
 #[derive(Debug, thiserror::Error)]
 pub enum RewindError {
     #[error("mysqld is running in {}, so its binary log cannot be truncated", .0.display())]
@@ -73,8 +73,8 @@ impl RewindError {
     }
 }
 
-/// Lies in the agent's data directory from before the first change until after the last, so that a cut that was
-/// interrupted is finished, new uuid included.
+/// A marker in the agent's data directory that exists for the whole truncation, so that an interrupted one is finished
+/// later, including the change of uuid.
 #[derive(Debug, Serialize, Deserialize)]
 struct UnderWay {
     server_uuid: String,
@@ -83,7 +83,7 @@ struct UnderWay {
     directory: PathBuf,
 }
 
-/// The description beside a tail that is kept.
+/// The contents of the metadata file next to a saved tail.
 #[derive(Serialize)]
 struct Metadata<'a> {
     epoch: u64,
@@ -96,8 +96,8 @@ struct Metadata<'a> {
     cut_at_utc: String,
 }
 
-/// Cuts off this server's own transactions that are not in `kept`, the union of what was kept of all finished epochs.
-/// `epoch` is the one in which they were lost; it names the directory where they are kept.
+/// Truncates this server's own transactions that are not in `kept`, the surviving transactions of all finished epochs.
+/// `epoch` is the epoch in which they were lost, and names the directory in which they are saved.
 pub async fn rewind(
     layout: &Layout,
     binaries: &Binaries,
@@ -157,7 +157,7 @@ impl Cut {
             None => server_uuid(dir)?,
         };
         let Some(uuid) = uuid else {
-            // It never ran, or its uuid was taken away: nothing in it is its own.
+            // The server never ran, or its uuid was removed, so no transaction in the log is its own.
             return Ok(TailSearch::Decided(Rewind::Nothing));
         };
         let tail = match binlog_files::find_tail(dir, &uuid, &self.kept) {
@@ -182,14 +182,14 @@ impl Cut {
         Ok(TailSearch::Saved(tail, directory))
     }
 
-    /// Keeps a copy of what is to go, and returns where.
+    /// Saves a copy of the tail, and returns the directory that holds it.
     fn keep(&self, tail: &Tail) -> Result<PathBuf, RewindError> {
         let name = format!("{}-{}", self.epoch, tail.server_uuid);
         let directory = self.layout.lost_dir().join(name);
         fs::create_dir_all(&directory).map_err(RewindError::io("cannot create", &directory))?;
         let copy = directory.join(TAIL_FILE);
         if let Err(error) = tail.copy_to(&copy) {
-            // A part of it would pass for the whole, and take the room that the next try needs.
+            // A partial copy could be mistaken for a complete one, and would use space that the retry needs.
             let _ = fs::remove_file(&copy);
             return Err(RewindError::io("cannot copy the tail to", &copy)(error));
         }
@@ -219,7 +219,7 @@ impl Cut {
         self.finish(under_way)
     }
 
-    /// The numbers of the transactions will be given again, so the server needs another uuid.
+    /// Gives the server a new uuid, because it would otherwise reuse the GTIDs of the truncated transactions.
     fn finish(&self, under_way: UnderWay) -> Result<Rewind, RewindError> {
         forget_identity(&self.layout)?;
         let marker = self.marker();
@@ -265,8 +265,8 @@ impl Cut {
     }
 }
 
-/// Before each start of mysqld: its recovery commits what stands in the newest binary log file, and only a recovery that was not
-/// broken off begins another one.
+/// Records the newest binary log file before each start of mysqld. Crash recovery commits the transactions in that
+/// file, and a new file appears only if recovery is not interrupted.
 pub fn note_start(layout: &Layout) -> io::Result<()> {
     let newest = binlog_files::list(&layout.mysql_dir)?.pop();
     let name = newest.and_then(|path| path.file_name().map(ToOwned::to_owned));
@@ -274,8 +274,7 @@ pub fn note_start(layout: &Layout) -> io::Result<()> {
     write_durably(&start_note(layout), name.as_encoded_bytes())
 }
 
-/// At its next start mysqld gives itself a new uuid: where numbers of its transactions are given again, they are to be another server's.
-/// Only while it does not run.
+/// Removes `auto.cnf`, so that mysqld starts with a new uuid and does not reuse GTIDs. Call only while mysqld is down.
 pub fn forget_identity(layout: &Layout) -> Result<(), RewindError> {
     let path = identity(&layout.mysql_dir);
     remove_durably(&path).map_err(RewindError::io("cannot remove", &path))
@@ -285,7 +284,7 @@ fn identity(mysql_dir: &Path) -> PathBuf {
     mysql_dir.join("auto.cnf")
 }
 
-/// Before the data are replaced: the copy counts its binary log files from one again, and is started by the guard.
+/// Removes the `note_start` record before a clone, which renumbers the binary logs and is started by the guard.
 pub fn forget_start(layout: &Layout) -> io::Result<()> {
     remove_durably(&start_note(layout))
 }
@@ -317,7 +316,8 @@ pub fn server_uuid(mysql_dir: &Path) -> Result<Option<String>, RewindError> {
     }
 }
 
-/// Rows in readable form, for whoever decides about them: whole or not at all. Without the program, or in vain, the binary copy must do.
+/// Decodes the tail's rows for the operator, completely or not at all. If `mysqlbinlog` is missing or fails, only the
+/// binary copy remains.
 async fn dump_readable(binaries: &Binaries, directory: &Path, length_bytes: u64) {
     let Some(program) = binaries.beside("mysqlbinlog") else {
         return;

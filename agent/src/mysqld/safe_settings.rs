@@ -9,20 +9,20 @@ use vt_proto::wire::MysqldSettings;
 
 use super::admin_conn::{AdminConn, AdminError};
 
-/// Each setting with its safe values. The first replaces any other.
+/// Each setting with its safe values. An unsafe value is replaced by the first safe one.
 const SAFE: &[(&str, &[&str])] = &[
-    // A replica would skip or alter changes, and go on.
+    // With other values, a replica would silently skip or alter changes.
     ("replica_skip_errors", &["OFF", ""]),
     ("replica_exec_mode", &["STRICT"]),
     ("replica_type_conversions", &["", "ALL_NON_LOSSY"]),
     ("init_replica", &[""]),
     ("server_id_bits", &["32"]),
-    // Damage would be applied or copied unnoticed.
+    // With other values, corruption would be applied or copied unnoticed.
     ("binlog_checksum", &["CRC32"]),
     ("replica_sql_verify_checksum", &["ON"]),
     ("innodb_log_checksums", &["ON"]),
     ("innodb_force_load_corrupted", &["OFF"]),
-    // After a crash, the tables would not match the binary log.
+    // With other values, the tables might not match the binary log after a crash.
     (
         "innodb_flush_method",
         &["fsync", "O_DSYNC", "O_DIRECT", "O_DIRECT_NO_FSYNC"],
@@ -30,23 +30,23 @@ const SAFE: &[(&str, &[&str])] = &[
     ("tc_heuristic_recover", &["OFF"]),
     ("master_info_repository", &["TABLE"]),
     ("relay_log_info_repository", &["TABLE"]),
-    // A snapshot would match no position in the log.
+    // Without it, a snapshot would match no position in the binary log.
     ("binlog_order_commits", &["ON"]),
-    // Copies would lack changes, a column or all rows.
+    // With other values, copies would lack changes, a column or all rows.
     ("log_bin_use_v1_row_events", &["OFF"]),
     ("show_gipk_in_create_table_and_information_schema", &["ON"]),
     ("default_storage_engine", &["InnoDB"]),
-    // Routers and agents would be wrong about where a transaction ends.
+    // With other values, routers and agents would be wrong about where a transaction ends.
     ("autocommit", &["ON"]),
     ("completion_type", &["NO_CHAIN", "0"]),
     ("innodb_rollback_on_timeout", &["OFF"]),
     ("xa_detach_on_prepare", &["ON"]),
 ];
 
-/// With OFF, MySQL 9.6 and newer store orphans, and a REPLACE has another effect on the replicas.
+/// With OFF, MySQL 9.6 and newer store orphaned rows, and a REPLACE has a different effect on the replicas.
 pub const NATIVE_FOREIGN_KEYS: &str = "innodb_native_foreign_keys";
 
-/// Any value is safe, but a replica or a restore that has another one than the primary computes other rows or indexes.
+/// Settings that must match the primary's, or a replica or restore computes different rows or indexes.
 pub const SAME_EVERYWHERE: [&str; 9] = [
     "innodb_ft_min_token_size",
     "innodb_ft_max_token_size",
@@ -59,7 +59,7 @@ pub const SAME_EVERYWHERE: [&str; 9] = [
     "block_encryption_mode",
 ];
 
-/// The lines of an option file, of all groups, with one spelling for each setting.
+/// The settings in all groups of an option file, with normalised names.
 fn entries(text: &str) -> impl Iterator<Item = (String, &str)> {
     text.lines().map(|line| {
         let line = line.split('#').next().unwrap_or_default();
@@ -92,7 +92,7 @@ fn correction(key: &str, value: &str) -> Option<(&'static str, &'static str)> {
     (!safe.iter().any(is_same)).then_some((*key, safe[0]))
 }
 
-/// What has to follow this include file.
+/// The safe values that my.cnf must set after this include file, to override its unsafe ones.
 pub fn corrections(include: &str) -> Vec<(&'static str, &'static str)> {
     let mut found =
         Vec::from_iter(entries(include).filter_map(|(key, value)| correction(&key, value)));
@@ -113,7 +113,7 @@ pub fn outside_data_directory(include: &str, data: &Path) -> Option<String> {
     entries(include).find(is_outside).map(|it| it.0)
 }
 
-/// Asks the running server, which may have been started by an earlier release.
+/// Reads these settings from the running mysqld, which an earlier release of Vitrail may have started.
 pub async fn find(
     socket: &Path,
     password: &str,
@@ -145,7 +145,7 @@ pub async fn find(
             found.not_safe.push(key);
         }
     }
-    // Its name says little: SYSTEM depends on the host. These are a day in January and one in July.
+    // The zone name SYSTEM depends on the host, so compare the local times of a January and a July date.
     let zone = "SELECT CONCAT_WS(',', FROM_UNIXTIME(1767225600), FROM_UNIXTIME(1782864000))";
     let zone = conn.rows::<String>(zone).await?.concat();
     found.shared.push(format!("time_zone={zone}"));

@@ -1,4 +1,4 @@
-//! mysqld's own figures as metrics, so that no second exporter needs an account. They are read when Prometheus scrapes.
+//! Exports mysqld's status variables as metrics on each scrape, so that no separate exporter needs an account.
 
 use std::{
     collections::BTreeMap,
@@ -23,16 +23,16 @@ use super::{
 };
 use crate::config::Secret;
 
-/// Anybody may scrape, and mysqld is asked no more often.
+/// Anybody may scrape, so mysqld is queried at most once in this interval.
 const FRESH: Duration = Duration::from_secs(1);
-/// The agent's other metrics matter most when mysqld hangs.
+/// The timeout for reading these metrics. The agent's other metrics matter most when mysqld hangs.
 const LIMIT: Duration = Duration::from_secs(1);
 
 const PREPARED: &str = "Prepared";
 const PREPARED_AGE: &str = "Prepared_age";
 const DISK_SIZE: &str = "Disk_size";
 
-/// The variable of SHOW GLOBAL STATUS or VARIABLES, and its metric.
+/// Maps variables of SHOW GLOBAL STATUS or VARIABLES to their metrics.
 #[rustfmt::skip]
 const FIGURES: &[(&str, MetricType, &str, &str)] = &[
     ("Uptime", Gauge, "uptime_seconds", "Time since mysqld started"),
@@ -85,7 +85,7 @@ pub struct ServerMetrics {
     layout: Layout,
     password: Secret,
     memory: Mutex<Memory>,
-    /// Held while the disk is asked, so that a disk that hangs keeps only one thread.
+    /// Held while the disk size is read, so that a hanging disk blocks only one thread.
     disk: Arc<Mutex<()>>,
     shown: MetricsCollector,
 }
@@ -117,7 +117,7 @@ impl ServerMetrics {
         }
     }
 
-    /// Before a scrape. The figures are absent while mysqld does not answer.
+    /// Reads the values before a scrape. The metrics are omitted while mysqld does not answer.
     pub async fn refresh(&self) {
         let mut memory = self.memory.lock().await;
         if memory.asked.is_some_and(|it| it.elapsed() < FRESH) {

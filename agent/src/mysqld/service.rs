@@ -26,16 +26,16 @@ use crate::guard::{
     protocol::{LINE_LENGTH_MAX, Reply, Request, StartSpec, Status},
 };
 
-/// A guard answers in microseconds, after at most a few writes to its disk.
+/// The timeout of a request. A guard answers in microseconds, after at most a few disk writes.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A detached guard opens its socket at once.
+/// How long to wait for a newly started guard, which normally opens its socket at once.
 const GUARD_START_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks at a socket that is not there yet, and two attempts to subscribe.
+/// The pause between checks for the guard's socket, and between attempts to subscribe.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A guard's log that is larger at its start is begun anew.
+/// If the guard's log is larger than this when the guard starts, a new log is begun.
 const LOG_LENGTH_MAX: u64 = 1 << 20;
 
-/// Why the guard did not do what it was asked.
+/// Why a request to the guard failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     #[error("no guard answers on {}: {source}", socket.display())]
@@ -48,7 +48,7 @@ pub enum ServiceError {
     Binlogs(io::Error),
 }
 
-/// Speaks to the guard of one tablet.
+/// The client for one tablet's guard.
 #[derive(Clone, Debug)]
 pub struct Service {
     layout: Layout,
@@ -63,8 +63,8 @@ impl Service {
         }
     }
 
-    /// Starts a guard apart from this process, its terminal and its end, unless one answers. Not for use under systemd,
-    /// where the guard is a unit of its own: what an agent's unit starts ends with that unit.
+    /// Starts a guard, detached from this process and its terminal, unless one already answers. Do not use it under
+    /// systemd, where the guard has its own unit: processes started by the agent's unit are stopped with it.
     pub async fn ensure_guard(
         &self,
         program: &Path,
@@ -92,7 +92,7 @@ impl Service {
                     return Ok(status);
                 }
                 if let Ok(Some(status)) = child.try_wait() {
-                    // Another may have been quicker; then it answers.
+                    // Another guard may have started first, in which case it answers.
                     return self.status().await.map_err(|_| {
                         let log = log_path.display();
                         ServiceError::Start(format!("{status}; see its log {log}"))
@@ -112,7 +112,7 @@ impl Service {
         self.ask(&Request::Status).await
     }
 
-    /// Starts mysqld with the my.cnf that was rendered. Where it runs this changes nothing.
+    /// Starts mysqld with the rendered my.cnf. Does nothing if it is already running.
     pub async fn start(&self, binaries: &Binaries) -> Result<Status, ServiceError> {
         let layout = self.layout.clone();
         let looked_after = spawn_blocking(move || look_after_binlogs(&layout)).await;
@@ -136,20 +136,20 @@ impl Service {
         self.ask(&Request::Kill).await
     }
 
-    /// Begins a clean shutdown, which turns into a kill at the time limit, and at once where the role marker lies.
+    /// Begins a clean shutdown. mysqld is killed after `limit`, or at once if the `primary-open` marker exists.
     pub async fn stop(&self, limit: Duration) -> Result<Status, ServiceError> {
         let timeout_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         self.ask(&Request::Stop { timeout_ms }).await
     }
 
-    /// The guard's latest word: the status now, and anew within milliseconds of each start and exit. `None` while no guard
-    /// answers. Ends when the receiver is dropped.
+    /// Watches the guard's status, which is updated within milliseconds of each start and exit of mysqld. It is `None`
+    /// while no guard answers. The task ends when the receiver is dropped.
     pub fn watch(&self) -> watch::Receiver<Option<Status>> {
         let (sender, receiver) = watch::channel(None);
         let socket = self.socket.clone();
         tokio::spawn(async move {
             while !sender.is_closed() {
-                // However a subscription ends, the next begins with the whole status: nothing is missed.
+                // Errors are ignored: the next subscription begins with the full status, so nothing is missed.
                 let _ = follow(&socket, &sender).await;
                 sender.send_if_modified(|status| status.take().is_some());
                 sleep(RETRY_PAUSE).await;
@@ -207,7 +207,7 @@ async fn receive(lines: &mut BufReader<UnixStream>) -> io::Result<Reply> {
     Ok(serde_json::from_str(&line)?)
 }
 
-/// What recovery will take for the truth is to be the truth, and to be remembered.
+/// Before a start, removes binary logs with incomplete headers and records the file that recovery will read.
 fn look_after_binlogs(layout: &Layout) -> io::Result<()> {
     let taken = incomplete_binlogs::take_out(layout)?;
     if !taken.is_empty() {

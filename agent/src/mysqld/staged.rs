@@ -23,7 +23,7 @@ pub struct Install {
     pub outcome: oneshot::Sender<Result<RestoreFacts, String>>,
 }
 
-/// The data of one restore.
+/// The staged data directory of one restore.
 #[derive(Clone, Debug)]
 pub struct Staged {
     live: PathBuf,
@@ -34,7 +34,7 @@ fn beside(live: &Path, ending: &str) -> PathBuf {
     live.with_added_extension(ending)
 }
 
-/// What a restore that was given up may have left.
+/// The directories that an abandoned restore may have left behind.
 pub fn leftovers(layout: &Layout) -> [PathBuf; 2] {
     ["staged", "staged.restoring"].map(|ending| beside(&layout.mysql_dir, ending))
 }
@@ -79,7 +79,7 @@ impl Staged {
         }
     }
 
-    /// Marks the restored data as whole and as this tablet's.
+    /// Marks the restored data as complete and as belonging to this tablet.
     pub fn seal(&self, owner: &str, facts: &RestoreFacts) -> io::Result<()> {
         write_durably(&self.dir().join(OWNER_FILE), owner.as_bytes())?;
         write_durably(
@@ -88,12 +88,12 @@ impl Staged {
         )
     }
 
-    /// What was restored, if it waits whole.
+    /// The facts of the restore, if its data is complete and still staged.
     pub fn sealed(&self) -> Option<RestoreFacts> {
         self.facts_in(&self.dir())
     }
 
-    /// What was restored, if it is in the tablet's place already.
+    /// The facts of the restore, if its data has already become the tablet's data directory.
     pub fn installed(&self) -> Option<RestoreFacts> {
         self.facts_in(&self.live)
     }

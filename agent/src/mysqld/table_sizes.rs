@@ -6,10 +6,10 @@ use vt_proto::wire::TableSize;
 
 use super::admin_conn::{AdminConn, AdminError};
 
-/// The console shows fewer, and the answer has to fit one message.
+/// The most tables returned. The console shows fewer, and the answer must fit in one message.
 const TABLES_MAX: usize = 10_000;
 
-/// The sums over these schemas, the largest table first.
+/// Returns each table's size, summed over these schemas, largest first.
 pub async fn find(
     socket: &Path,
     password: &str,

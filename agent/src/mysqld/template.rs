@@ -25,11 +25,11 @@ use super::{
 };
 use crate::guard::sync_parent;
 
-/// Between two looks whether another tablet has made the data.
+/// The interval between checks whether another tablet has finished creating the template.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Init<'_> {
-    /// Fills the data directory with a copy of the data in `dir`; they are made first where they are missing.
+    /// Fills the data directory from the template in `dir`, creating the template first if it is missing.
     pub(super) async fn copy_template(&self, dir: &Path) -> Result<(), InitError> {
         let template = dir.join(self.template_name()?);
         fs::create_dir_all(dir).map_err(InitError::io("cannot create", dir))?;
@@ -47,14 +47,14 @@ impl Init<'_> {
         copy(&template, &self.settings.layout.mysql_dir).await
     }
 
-    /// Data that a later start cannot use are made anew by the next one.
+    /// Deletes a template on which mysqld failed to start, so that the next attempt recreates it.
     pub(super) fn forget_template(&self, dir: &Path) {
         if let Ok(name) = self.template_name() {
             let _ = fs::remove_dir_all(dir.join(name));
         }
     }
 
-    /// What the data depend on: the server's version and the user's own settings, such as the size of pages.
+    /// The name combines the MySQL version and a hash of the include file, which may set the page size, for example.
     fn template_name(&self) -> Result<String, InitError> {
         let own = match &self.settings.include {
             Some(path) => fs::read(path).map_err(InitError::io("cannot read", path))?,
@@ -94,7 +94,7 @@ impl Init<'_> {
     }
 }
 
-/// The kernel drops the lock with the process.
+/// Waits for the lock on this file. The kernel releases it when the process exits.
 async fn lock(path: &Path) -> Result<File, InitError> {
     let failed = |error| InitError::io("cannot lock", path)(error);
     let file = File::options()
@@ -112,7 +112,7 @@ async fn lock(path: &Path) -> Result<File, InitError> {
     }
 }
 
-/// With owners and modes, by reference where the file system can.
+/// Copies the template with its owners and modes, using reflinks if the file system supports them.
 async fn copy(template: &Path, to: &Path) -> Result<(), InitError> {
     let copying = Command::new("cp")
         .args(["-a", "--reflink=auto"])
@@ -130,7 +130,7 @@ async fn copy(template: &Path, to: &Path) -> Result<(), InitError> {
     sync(to).await
 }
 
-/// All of it is on the disk when this returns.
+/// Fsyncs everything in the directory, recursively.
 async fn sync(dir: &Path) -> Result<(), InitError> {
     fn sync_all(dir: &Path) -> Result<(), InitError> {
         for path in files(dir)? {

@@ -42,7 +42,7 @@ pub struct TestTablet {
     pub settings: Settings,
     pub binaries: Binaries,
     pub passwords: Passwords,
-    /// Fresh data, beside the MySQL of the tests.
+    /// The directory of the template data, next to the MySQL installation that the tests use.
     pub template: Option<PathBuf>,
     pub service: Service,
 }
@@ -114,7 +114,7 @@ impl TestTablet {
         guard.wait().unwrap();
     }
 
-    /// Data directory, guard and mysqld.
+    /// Creates a tablet's data directory, and starts its guard and mysqld.
     pub async fn up(alias: &str) -> Self {
         let mut tablet = Self::new(alias).await;
         tablet.prepare().await.unwrap();
@@ -127,7 +127,7 @@ impl TestTablet {
         self.service.start(&self.binaries).await.unwrap()
     }
 
-    /// A credentials file with its passwords.
+    /// A credentials file with this tablet's passwords.
     pub fn password_file(&self) -> crate::config::PasswordFile {
         let one = |used: &String| crate::config::Password {
             used: used.clone(),
@@ -151,7 +151,7 @@ impl TestTablet {
         .unwrap()
     }
 
-    /// A login over TCP, as others come.
+    /// Logs in over TCP, as a remote client would.
     pub async fn login(&self, user: &str, password: &str) -> Conn {
         let options = OptsBuilder::default()
             .ip_or_hostname("127.0.0.1")
@@ -166,7 +166,7 @@ impl TestTablet {
         .unwrap()
     }
 
-    /// Carries out a statement whose commit waits for ackers that do not exist, in a session of its own, and returns when it waits.
+    /// Runs a statement in a new session, and returns once its commit waits for an acknowledgement that never comes.
     pub async fn write_unacknowledged(
         &self,
         statement: String,
@@ -219,7 +219,7 @@ impl Drop for TestTablet {
 }
 
 impl AdminConn {
-    /// Carries out statements, one after another, and gives them time: the machine may have much else to do.
+    /// Executes statements in order, with a long timeout because the test machine may be busy.
     pub async fn carry_out(&mut self, statements: &[&str]) {
         for statement in statements {
             let done = self.execute_within(statement, PATIENCE).await;

@@ -21,7 +21,7 @@ use super::{
 use crate::guard::protocol::Server;
 
 #[tokio::test]
-async fn one_life_of_a_tablet() {
+async fn a_tablet_is_initialised_adopted_killed_restarted_and_stopped() {
     let mut tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     the_settings_hold(&mut admin).await;
@@ -33,7 +33,7 @@ async fn one_life_of_a_tablet() {
 
     the_error_log_stays_bounded(&tablet).await;
 
-    // Another guard adopts it, and still tells its exit.
+    // A new guard adopts mysqld, and still reports its exit.
     let before = tablet.service.status().await.unwrap();
     tablet.kill_guard();
     tablet.start_guard().await;
@@ -84,7 +84,7 @@ async fn the_error_log_stays_bounded(tablet: &TestTablet) {
         .unwrap();
     assert!(keep().await.unwrap());
     assert!(fs::metadata(&path).unwrap().len() < 4096);
-    // It was renamed, and mysqld did not hear of it.
+    // The log was renamed, but mysqld was not told to reopen it.
     fs::rename(&path, tablet.dir().join("mysqld.log.1")).unwrap();
     assert!(keep().await.unwrap());
     assert!(path.exists());
@@ -138,14 +138,14 @@ async fn accounts_have_the_rights_they_need(tablet: &TestTablet, admin: &mut Adm
             .await
             .is_err()
     );
-    // Over the socket it is its operating system's account that tells root.
+    // Over the socket, root is authenticated by its operating system user.
     let socket = tablet.layout().socket();
     let root = OptsBuilder::default()
         .socket(socket.to_str())
         .user(Some("root"));
     let is_root = nix::unistd::Uid::effective().is_root();
     assert_eq!(Conn::new(root).await.is_ok(), is_root);
-    // Back to a server without transactions of its own.
+    // Reset the binary logs, so that the server has no transactions of its own again.
     let version = tablet.settings.version;
     admin.carry_out(&[version.reset_binary_logs()]).await;
 }
@@ -205,10 +205,10 @@ async fn has_rows(conn: &mut AdminConn, rows: &str) {
     .unwrap();
 }
 
-/// A server that comes back without transactions of its own, which others have: from a disk that had not kept what it said, or from
-/// a backup. They bear its own server id, and must be received all the same.
+/// A server may lose its own transactions through a disk that drops synced writes, or through a restore. It must
+/// receive them from other servers, although they carry its own server id.
 #[tokio::test]
-async fn what_it_has_forgotten_of_its_own_comes_back_from_others() {
+async fn a_server_that_lost_its_own_transactions_replicates_them_back() {
     let first = TestTablet::up("zone1-100").await;
     let second = TestTablet::up("zone1-101").await;
     let mut admin = first.admin().await;
@@ -259,9 +259,9 @@ async fn what_it_has_forgotten_of_its_own_comes_back_from_others() {
     has_rows(&mut admin, "1,2,3").await;
 }
 
-/// A start that is killed between making a binary log file and beginning it: what crash recovery committed before keeps its number.
+/// mysqld is killed after creating a binary log but before writing its header. Recovered GTIDs must survive.
 #[tokio::test]
-async fn a_start_that_was_killed_early_forgets_no_transaction() {
+async fn a_kill_early_in_startup_loses_no_gtid() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     admin
@@ -290,7 +290,7 @@ async fn a_start_that_was_killed_early_forgets_no_transaction() {
     assert_eq!(executed.count(), 2 + written, "{executed}");
 }
 
-/// Leaves a row that nobody has acknowledged: it stands in the binary log and is not committed.
+/// Kills mysqld while an unacknowledged row is in the binary log but not yet committed.
 async fn kill_over_waiting_row(tablet: &TestTablet, row: u64) {
     let insert = format!("INSERT INTO d.t VALUES ({row})");
     let writing = tablet.write_unacknowledged(insert).await;
@@ -298,27 +298,27 @@ async fn kill_over_waiting_row(tablet: &TestTablet, row: u64) {
     writing.await.unwrap().unwrap_err();
 }
 
-/// Starts mysqld and kills it as soon as it has made a binary log file. Returns whether that one had not begun.
+/// Starts mysqld and kills it once it creates a binary log file. Returns whether the header was incomplete.
 async fn kill_start_early(tablet: &TestTablet) -> bool {
     let newest = || {
         let files = binlog_files::list(&tablet.layout().mysql_dir).unwrap();
-        // None while mysqld exchanges its index.
+        // `None` while mysqld is replacing its binary log index.
         files.last().cloned()
     };
     let (last, deadline) = (newest(), Instant::now() + PATIENCE);
     let pid = tablet.start().await.pid().unwrap();
-    // Without a pause: what is to be hit may last less than a millisecond.
+    // Busy-wait, because the window to hit may last less than a millisecond.
     while newest().is_none_or(|newest| Some(newest) == last) {
         assert!(Instant::now() < deadline, "no binary log file was made");
     }
     kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL).unwrap();
     tablet.kill().await;
-    // Magic and format description of servers of 8.0 and later.
+    // 140 bytes cover the magic number and the format description of MySQL 8.0 and later.
     fs::metadata(newest().unwrap()).unwrap().len() < 140
 }
 
 #[tokio::test]
-async fn what_cannot_be_a_data_directory_is_refused_and_left_alone() {
+async fn an_unusable_data_directory_is_refused_and_left_unchanged() {
     let tablet = TestTablet::new("zone1-100").await;
     let dir = tablet.layout().mysql_dir.clone();
     let refused = async || match tablet.prepare().await {
@@ -342,7 +342,7 @@ async fn what_cannot_be_a_data_directory_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn a_half_made_data_directory_is_made_anew() {
+async fn an_incomplete_data_directory_is_initialised_again() {
     let tablet = TestTablet::new("zone1-100").await;
     let dir = tablet.layout().mysql_dir.clone();
     fs::create_dir(&dir).unwrap();
@@ -359,7 +359,7 @@ async fn a_half_made_data_directory_is_made_anew() {
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
-async fn fresh_data_with_which_no_server_starts_are_made_anew() {
+async fn a_template_on_which_mysqld_cannot_start_is_recreated() {
     let host = tempfile::tempdir().unwrap();
     let mut tablet = TestTablet::new("zone1-100").await;
     tablet.template = Some(host.path().to_owned());
@@ -379,9 +379,9 @@ async fn fresh_data_with_which_no_server_starts_are_made_anew() {
     }
 }
 
-/// The marker was left by an agent that was killed before it took it away.
+/// The marker was left by an agent that was killed before it could remove it.
 #[tokio::test]
-async fn data_that_are_whole_are_found_beside_a_marker() {
+async fn a_complete_data_directory_is_kept_despite_a_leftover_initialising_marker() {
     let tablet = TestTablet::new("zone1-100").await;
     let dir = tablet.layout().mysql_dir.clone();
     fs::create_dir(&dir).unwrap();

@@ -1,9 +1,9 @@
 //! The query for the tables that CLONE leaves empty.
 
-/// So many are named.
+/// The most tables that the query returns.
 const TABLES_MAX: u32 = 10;
 
-/// Each as `schema.table (ENGINE)`, and whether it was there when the data of this server were copied from another one.
+/// Selects each non-InnoDB table as `schema.table (ENGINE)`, and whether it existed when this server was cloned.
 #[must_use]
 pub fn query() -> String {
     format!(

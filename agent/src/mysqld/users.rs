@@ -25,9 +25,9 @@ use vt_sql::ddl::NameCase;
 use self::tables::{Vschemas, schemas_of};
 use super::{INTERNAL_SCHEMAS, quoted};
 
-/// As MySQL's information schema spells them.
+/// Privilege names as `information_schema` spells them.
 type Privileges = BTreeSet<String>;
-/// By schema and table.
+/// Privileges by schema and table.
 type OfTables = BTreeMap<(String, String), Privileges>;
 
 const READ: &[&str] = &["SELECT", "SHOW VIEW"];
@@ -56,7 +56,7 @@ const DDL: &[&str] = &[
     "CREATE ROUTINE",
     "ALTER ROUTINE",
 ];
-/// Those of the privileges above that are granted on a single table. Triggers and views are for who has the whole keyspace.
+/// The privileges that can be granted on one table. Triggers and views require rights on the whole keyspace.
 const ON_TABLES: &[&str] = &[
     "SELECT",
     "SHOW VIEW",
@@ -68,12 +68,12 @@ const ON_TABLES: &[&str] = &[
     "ALTER",
     "INDEX",
 ];
-/// MySQL lets every account end any prepared transaction whose XID it knows, and this privilege lists them all. Without
-/// it, nobody can guess the XID of another's atomic commit. Routers answer XA RECOVER for the other users.
+/// Any account may end a prepared transaction whose XID it knows, and this privilege lists all XIDs. Without it, a user
+/// cannot guess the XID of another's atomic commit. Routers answer XA RECOVER for users who lack it.
 const XA: &str = "XA_RECOVER_ADMIN";
-/// Marks an account as the agents' before it has all its rights, so that they go on with it and do not take it over again.
+/// Marks an account that an agent has created but not finished, so that it is completed, not taken over again.
 const UNFINISHED: &str = r#"ATTRIBUTE '{"vitrail": "unfinished"}'"#;
-/// It shows the statements and XIDs of all sessions.
+/// This schema shows the statements and XIDs of all sessions.
 pub const MONITORING_SCHEMA: &str = "performance_schema";
 
 /// The account of one user.
@@ -81,16 +81,16 @@ pub const MONITORING_SCHEMA: &str = "performance_schema";
 pub struct Account {
     pub name: String,
     mark: u32,
-    /// On every schema but the internal ones.
+    /// The privileges on every schema except the internal ones.
     everywhere: Privileges,
     schemas: BTreeMap<String, Privileges>,
-    /// Granted tables, sequences and lookup tables that those rights do not cover.
+    /// Privileges on granted tables, sequences and lookup tables that the schema-level privileges do not cover.
     tables: OfTables,
-    /// Its SELECT on every schema leaves out [`MONITORING_SCHEMA`].
+    /// Whether the account's global SELECT excludes [`MONITORING_SCHEMA`].
     hides_monitoring: bool,
 }
 
-/// What an account has at a server.
+/// The privileges that an account currently has on a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
     pub everywhere: Privileges,
@@ -112,7 +112,7 @@ fn privileges(rights: Rights) -> Privileges {
         .collect()
 }
 
-/// The accounts of all users whom the coordinators keep, and of those of the host's own router. The coordinators' word counts more.
+/// The accounts of the coordinators' users and of this router's own users. If a name is in both, the former wins.
 #[must_use]
 pub fn accounts(snapshot: &RoutingSnapshot, own: &[Arc<User>]) -> Vec<Account> {
     let own = own
@@ -147,7 +147,7 @@ impl Account {
         }
     }
 
-    /// It has no EXECUTE, so it runs no user's function.
+    /// This account has no EXECUTE privilege, so it cannot run a user's stored function.
     fn of_keyspace(route: &KeyspaceRoute) -> Self {
         let mut account = Self::without_rights(&User::of_keyspace(&route.name));
         let read = Privileges::from_iter(READ.iter().map(|it| (*it).to_owned()));
@@ -164,7 +164,7 @@ impl Account {
 
     fn of(user: &User, snapshot: &RoutingSnapshot, vschemas: &Vschemas<'_>) -> Self {
         let mut account = Self::without_rights(user);
-        // Tables come last, so they get only what their schemas have not.
+        // Table grants come last, so that they add only the privileges that the schema grants lack.
         for (place, rights) in &user.grants {
             let Some(keyspace) = place.keyspace() else {
                 account.everywhere.extend(privileges(*rights));
@@ -173,7 +173,7 @@ impl Account {
             let route = snapshot.keyspace(keyspace.as_str());
             let mut schemas = Vec::from_iter(route.into_iter().flat_map(schemas_of).cloned());
             if schemas.is_empty() {
-                // It holds again for one of the same name.
+                // The keyspace does not exist. The grant applies again if one of that name is created.
                 schemas.push(keyspace.to_string());
             }
             for schema in schemas {
@@ -200,7 +200,7 @@ impl Account {
         if is_administrator || has_old_routers && has(|it| it.write || it.admin) {
             account.everywhere.insert(XA.to_owned());
         }
-        // Routers use these two within the user's transaction, for atomic commits and consistent snapshots.
+        // Routers use these two tables in the user's transaction, for atomic commits and consistent snapshots.
         let mut grant = |table: &str, word: &str| {
             let key = (SCHEMA.to_owned(), table.to_owned());
             account.tables.insert(key, [word.to_owned()].into());
@@ -213,7 +213,7 @@ impl Account {
         account
     }
 
-    /// Adds privileges on a table, as far as the account has not got them for the whole schema.
+    /// Adds privileges on a table, except those that the account already has on the whole schema.
     fn add_table<'a>(
         &mut self,
         schema: &str,
@@ -233,7 +233,7 @@ impl Account {
         format!("'{}'@'%'", quoted(&self.name))
     }
 
-    /// Stands in the account itself: whose it is, and for which rights.
+    /// A fingerprint of the user's identity and privileges, which is stored in the MySQL account.
     #[must_use]
     pub fn print(&self) -> String {
         let rights = format!("{:?} {:?}", self.everywhere, self.schemas);
@@ -244,13 +244,13 @@ impl Account {
         )
     }
 
-    /// What routers log in with.
+    /// The password with which routers log in to this account.
     #[must_use]
     pub fn password(&self, secret: &str) -> String {
         server_password(secret, &self.name, self.mark)
     }
 
-    /// With its tables as a server stores them that has all names in lower case.
+    /// Returns this account with lower-case table names, as a server with `lower_case_table_names` stores them.
     #[must_use]
     pub fn with_lower_case_tables(&self) -> Self {
         let lower = |name: &str| NameCase::Insensitive.key(name);
@@ -274,7 +274,7 @@ impl Account {
         }
     }
 
-    /// Whether it has exactly what it shall have.
+    /// Whether `held` is exactly the set of privileges that this account should have.
     #[must_use]
     pub fn is_as(&self, held: &Held) -> bool {
         held.everywhere == self.everywhere
@@ -283,7 +283,7 @@ impl Account {
             && held.hides_monitoring == self.hides_monitoring
     }
 
-    /// With a password that no router tries: until [`Self::seal`] the account lacks its rights.
+    /// The account with a temporary password that no router uses, because it lacks its rights until [`Self::seal`].
     fn unfinished(&self, secret: &str) -> String {
         format!(
             "{} IDENTIFIED WITH caching_sha2_password BY '{}-new'",
@@ -298,8 +298,8 @@ impl Account {
         format!("CREATE USER IF NOT EXISTS {account} PASSWORD EXPIRE NEVER {UNFINISHED}")
     }
 
-    /// Leaves an account of the same name that no agent has made as [`Self::create`] would. MySQL drops no definer, and lets the agent
-    /// revoke rights such as SUPER only all at once.
+    /// Resets an existing account that no agent created to the state that [`Self::create`] gives. MySQL refuses to drop
+    /// a definer, and lets the agent revoke privileges such as SUPER only with REVOKE ALL.
     #[must_use]
     pub fn take_over(&self, secret: &str) -> [String; 4] {
         let (name, account) = (self.quoted(), self.unfinished(secret));
@@ -314,7 +314,7 @@ impl Account {
         ]
     }
 
-    /// First what it lacks and then what it has too much, so that no right that stays is gone for a moment.
+    /// Grants missing privileges first and revokes extra ones last, so that a retained privilege is never absent.
     #[must_use]
     pub fn grants(&self, held: &Held) -> Vec<String> {
         let to = self.quoted();
@@ -389,7 +389,7 @@ impl Account {
             if missing.is_empty() {
                 continue;
             }
-            // The table may be made later or lie at another replica set, and MySQL grants on a missing table only together with CREATE.
+            // The table may not exist here, or not yet, and MySQL grants on a missing table only together with CREATE.
             let others = missing.into_iter().filter(|it| *it != "CREATE");
             let words = Vec::from_iter(["CREATE"].into_iter().chain(others)).join(", ");
             statements.push(format!("GRANT {words} ON {} TO {to}", place(table)));
@@ -400,8 +400,8 @@ impl Account {
         statements
     }
 
-    /// The last one: who knows the new password finds the rights that it stands for. Routers that have not heard of them yet go on with the
-    /// former one.
+    /// The final statement. It sets the new password last, so that a login with it has the new privileges. Routers that
+    /// do not know of the change yet keep using the previous password.
     #[must_use]
     pub fn seal(&self, secret: &str) -> String {
         format!(

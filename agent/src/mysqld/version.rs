@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-/// The oldest server that knows the current names of replication and semi-sync.
+/// The oldest MySQL version that has the current names for replication and semi-sync.
 pub const OLDEST: Version = Version {
     major: 8,
     minor: 0,
@@ -17,7 +17,7 @@ pub struct Version {
     pub patch: u16,
 }
 
-/// A text that names no version of MySQL that we can supervise.
+/// Why a version string is not that of a supported MySQL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
     #[error(
@@ -43,13 +43,13 @@ impl Version {
         true
     }
 
-    /// As MySQL counts it: 8.4.3 is 80403.
+    /// The version as a number in MySQL's format: 8.4.3 is 80403.
     pub fn number(self) -> u32 {
         let [major, minor, patch] = [self.major, self.minor, self.patch].map(u32::from);
         major * 10_000 + minor * 100 + patch
     }
 
-    /// Reads what `mysqld --version` prints, and refuses what cannot be supervised.
+    /// Parses the output of `mysqld --version`, and rejects unsupported servers.
     pub fn of_server(output: &str) -> Result<Self, VersionError> {
         if output.to_ascii_lowercase().contains("mariadb") {
             return Err(VersionError::MariaDb);
@@ -65,7 +65,7 @@ impl Version {
         Ok(version)
     }
 
-    /// The binary log's position and GTID set of this server.
+    /// The statement that shows the server's binary log position and GTID set.
     pub fn show_binary_log_status(self) -> &'static str {
         if self.at_least(8, 2, 0) {
             "SHOW BINARY LOG STATUS"
@@ -74,7 +74,7 @@ impl Version {
         }
     }
 
-    /// Forgets all transactions of this server.
+    /// The statement that deletes the server's binary logs and GTID history.
     pub fn reset_binary_logs(self) -> &'static str {
         if self.at_least(8, 2, 0) {
             "RESET BINARY LOGS AND GTIDS"
@@ -83,22 +83,22 @@ impl Version {
         }
     }
 
-    /// Before it was the default, appliers in parallel had to be told to keep the order of commits.
+    /// Whether `replica_parallel_type` must be set to preserve the commit order. Later versions default to that value.
     pub fn has_parallel_type_setting(self) -> bool {
         !self.at_least(8, 0, 27)
     }
 
-    /// Write sets order parallel applying; newer servers know nothing else and lost the setting.
+    /// Whether write set dependency tracking is a setting. Newer servers always use it.
     pub fn has_dependency_tracking_setting(self) -> bool {
         !self.at_least(8, 4, 0)
     }
 
-    /// The redo log has one size instead of a number of files.
+    /// Whether the redo log is sized by `innodb_redo_log_capacity` instead of by a number of files.
     pub fn has_redo_log_capacity(self) -> bool {
         self.at_least(8, 0, 30)
     }
 
-    /// Foreign keys are enforced outside InnoDB, unless a setting says otherwise.
+    /// Whether the server has `innodb_native_foreign_keys`, without which foreign keys are enforced outside InnoDB.
     pub fn has_native_foreign_keys_setting(self) -> bool {
         self.at_least(9, 6, 0)
     }
@@ -120,7 +120,7 @@ impl VersionError {
 impl FromStr for Version {
     type Err = VersionError;
 
-    /// Takes `8.0.36`, `8.4.2-log` and the like.
+    /// Parses versions such as `8.0.36` and `8.4.2-log`.
     fn from_str(text: &str) -> Result<Self, VersionError> {
         let unreadable = || VersionError::unreadable(text);
         let numbers = text
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_are_told_apart() {
+    fn version_output_is_parsed_and_unsupported_servers_are_refused() {
         let version = |major, minor, patch| Version {
             major,
             minor,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn clone_wants_the_same_release_or_a_relaxed_series() {
+    fn clone_requires_the_same_release_or_from_8_0_37_the_same_series() {
         let clones = |recipient: &str, donor: &str| {
             let parse = |text: &str| text.parse::<Version>().unwrap();
             parse(recipient).clones_from(parse(donor))

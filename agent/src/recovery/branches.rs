@@ -1,4 +1,4 @@
-//! Ends the branches that stay prepared on this primary, as their deciders say.
+//! Commits or rolls back the branches left prepared on this primary, as the deciding replica set has recorded.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::mysqld::{
     prepared,
 };
 
-/// Between two searches for deciders whose router hangs, and between two warnings.
+/// The interval between searches for deciding transactions whose router hangs, and between warnings.
 const SLOW_PERIOD: Duration = Duration::from_secs(5);
 const BATCH_MAX: usize = 200;
 
@@ -72,7 +72,7 @@ async fn end_all(
 ) -> anyhow::Result<()> {
     let mut outcome = Ok(());
     for batch in xids.chunks(BATCH_MAX) {
-        // A decider that is still open fails its whole batch, so then each is asked for alone.
+        // One open deciding transaction fails the whole batch, so on failure each branch is retried alone.
         if end(recovery, decider, batch).await.is_ok() {
             continue;
         }
@@ -105,7 +105,7 @@ async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow:
             Ok(()) => {
                 tracing::info!(%xid, commit, "ended a branch of an atomic commit that its router had left")
             }
-            // Its router was only slow.
+            // The router was only slow, and has ended the branch itself.
             Err(prepared::EndError::Unknown) => {}
             Err(error) => return Err(error.into()),
         }
@@ -113,8 +113,8 @@ async fn end_with(recovery: &Recovery, peer: &mut Peer, xids: &[Xid]) -> anyhow:
     Ok(())
 }
 
-/// A router that hangs, or whose host is gone, would keep the branches of its commits prepared for hours. Ending the
-/// decider's connection rolls the transaction back. Applications' own XA transactions have a row too, and may take their time.
+/// Kills idle connections of deciding transactions, which rolls them back. A hung or lost router would otherwise keep
+/// its branches prepared for hours. Applications' own XA transactions also have a decision row, but are spared.
 async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
     let query = format!(
         "SELECT DISTINCT processlist_id FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
@@ -129,7 +129,7 @@ async fn end_hanging_deciders(conn: &mut AdminConn) -> Result<(), AdminError> {
         );
         match conn.execute(&format!("KILL {id}")).await {
             Err(error) if error.ends_connection() => return Err(error),
-            // It may have ended by itself meanwhile.
+            // The connection may have closed in the meantime.
             _ => {}
         }
     }

@@ -7,7 +7,7 @@ use vt_proto::atomic_commit::{CommitId, DECISIONS, SCHEMA, participants};
 
 use super::{Recovery, peers::Peer};
 
-/// One DELETE must not keep a switchover waiting.
+/// The batch size, small enough that one DELETE does not delay a switchover.
 const PAGE_ROWS: usize = 1_000;
 const DELETE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -18,7 +18,7 @@ pub(super) async fn delete_obsolete(
     let mut conn = recovery.connect().await?;
     conn.execute("SET innodb_lock_wait_timeout = 1, transaction_isolation = 'READ-COMMITTED'")
         .await?;
-    // `None`: it did not answer, and is not asked again in this pass.
+    // `None` marks a primary that did not answer, and is not asked again in this pass.
     let mut peers = BTreeMap::new();
     receipts.begin_pass();
     let mut after = CommitId(0);

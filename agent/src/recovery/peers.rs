@@ -1,7 +1,7 @@
-//! Asks the primary of a replica set about atomic commits, with the routers' account.
+//! Queries another replica set's primary about atomic commits, using the routers' account.
 //!
-//! The routing may be old. So an answer counts only together with a write that replicas have acknowledged, which no
-//! replaced primary gets.
+//! The routing may be stale, so an answer is trusted only together with a write that replicas have acknowledged, which
+//! is impossible on a deposed primary.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -32,7 +32,7 @@ impl Peer {
         };
         let address = Address::Tcp(endpoint.clone(), recovery.tls.clone());
         let mut peer = Self(Connection::open(&address, &account).await?);
-        // Without gap locks no new commit waits for this session.
+        // READ COMMITTED takes no gap locks, so new commits do not wait for this session.
         peer.run("SET innodb_lock_wait_timeout = 1, transaction_isolation = 'READ-COMMITTED'")
             .await?;
         Ok(peer)
@@ -42,7 +42,7 @@ impl Peer {
         Ok(self.0.query(sql, STATEMENT_LIMIT).await?)
     }
 
-    /// Which of these transactions are committed. The others never will be: the insert waits for a decider that is still open.
+    /// Returns which of these transactions are committed. The others never will be: the insert waits for open deciders.
     pub(super) async fn committed(
         &mut self,
         ids: &[CommitId],
@@ -76,9 +76,9 @@ impl Peer {
             .map(drop)
     }
 
-    /// The transactions of which it has a prepared branch.
+    /// Returns the transactions that have a prepared branch on this peer.
     pub(super) async fn prepared(&mut self) -> anyhow::Result<BTreeSet<CommitId>> {
-        // A replica that is promoted right after its answer would pass the second proof, although its list was behind.
+        // Check first, too: a replica promoted right after answering would pass the second check with a stale list.
         self.prove_primary().await?;
         let rows = self.run("XA RECOVER").await?;
         // The acknowledgement also covers every XA COMMIT before it.

@@ -9,12 +9,12 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// Each statement waits for a semi-sync acknowledgement.
+/// The timeout of each statement, which waits for a semi-sync acknowledgement.
 const CREATE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Creates what is missing. Returns whether the supervisor has also given all accounts their privileges on the tables.
+/// Creates missing tables. Returns whether the supervisor has also granted all accounts their privileges on them.
 pub(super) async fn make_ready(conn: &mut AdminConn) -> Result<bool, AdminError> {
-    // The gate's row comes last.
+    // The row in the gate table is created last, so it proves that everything exists.
     match conn
         .rows::<u8>(&format!("SELECT 1 FROM {SCHEMA}.{GATE}"))
         .await

@@ -25,23 +25,23 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// How long a connection that was killed may take to end: the receiver of acknowledgements looks up once a second.
+/// How long a killed connection may take to close. The semi-sync ack receiver checks only once a second.
 const LEAVE_LIMIT: Duration = Duration::from_millis(2_500);
-/// A login that nobody waits for.
+/// The timeout of a warm-up login, whose result does not matter.
 const LOGIN_LIMIT: Duration = Duration::from_millis(200);
-/// Between two looks at those that are left.
+/// The interval between checks for connections that are still open.
 const LEAVE_PAUSE: Duration = Duration::from_millis(20);
-/// Connections that were too many to be told of.
+/// Counts the threads that the performance schema had no room to track.
 const LOST_THREADS: &str = "SELECT variable_value FROM performance_schema.global_status \
      WHERE variable_name = 'Performance_schema_thread_instances_lost'";
-/// Given back by the end of the session.
+/// The lock that serialises account changes. mysqld releases it when the session ends.
 const ONE_AT_A_TIME: &str = "SELECT GET_LOCK('vitrail_accounts', 0)";
 const HOLDER: &str = "SELECT processlist_id FROM performance_schema.threads \
      WHERE processlist_id = IS_USED_LOCK('vitrail_accounts')";
 /// How long mysqld may take to notice that the session with that lock has ended.
 const ENDING_LIMIT: Duration = Duration::from_millis(100);
 
-/// Why the accounts are not as they should be.
+/// Why the accounts could not be updated.
 #[derive(Debug, thiserror::Error)]
 pub enum AccountsError {
     #[error(transparent)]
@@ -53,7 +53,7 @@ pub enum AccountsError {
     #[error("mysqld refuses to change the account of {}: {error}", users.join(", "))]
     Refused {
         users: Vec<String>,
-        /// That of the first.
+        /// The error for the first of these users.
         error: AdminError,
     },
     #[error(transparent)]
@@ -66,8 +66,8 @@ pub enum AccountsError {
     Unseen(String),
 }
 
-/// Locks out whoever is not named, and then makes what is missing: a tablet that was deleted, or has another machine now, may have left its mysqld
-/// running, which would go on acknowledging. `conn` is a session of its own and used up by this; `spare` helps where closing is late.
+/// Locks out the tablet accounts not in `open`, then creates missing ones. A deleted or moved tablet may have left a
+/// mysqld that still acknowledges. `conn` is a dedicated session; `spare` kills a slow switch back to read-only.
 pub async fn settle(
     mut conn: AdminConn,
     spare: &mut AdminConn,
@@ -91,7 +91,7 @@ pub async fn settle(
     let flags: Vec<bool> = conn.rows("SELECT @@global.super_read_only").await?;
     let is_closed = flags == [true];
     if is_closed {
-        // `read_only` stays on: nobody but this session may write, and what it writes is in no binary log.
+        // `read_only` stays on, so only this session can write, and its writes are not in the binary log.
         fence::open_for_agent(&mut conn).await?;
     }
     let mut changed = drop_accounts(&mut conn, &strangers).await;
@@ -106,8 +106,8 @@ pub async fn settle(
     changed
 }
 
-/// Logs in once with each of these. For a password that it has not seen since it started mysqld hashes ten thousand times; when a primary has
-/// moved, all replicas and routers log in at once, and writers wait for that. Nobody depends on it.
+/// Logs in once with each account to warm mysqld's password cache. A first login hashes ten thousand times, and after a
+/// change of primary all replicas and routers log in at once while writers wait. Failures are harmless.
 pub async fn introduce(socket: &Path, users: impl Iterator<Item = (String, &str)>) {
     for (user, password) in users {
         if let Err(error) = AdminConn::connect_as(socket, (&user, password), LOGIN_LIMIT).await {
@@ -116,7 +116,7 @@ pub async fn introduce(socket: &Path, users: impl Iterator<Item = (String, &str)
     }
 }
 
-/// Dropped once nobody uses them, so that nobody looks for them again.
+/// Locks and disconnects the accounts, then drops them so that later calls need not check them again.
 async fn drop_accounts(conn: &mut AdminConn, users: &[String]) -> Result<(), AccountsError> {
     if users.is_empty() {
         return Ok(());
@@ -132,7 +132,7 @@ fn accounts(users: &[String]) -> String {
     accounts.join(", ")
 }
 
-/// Waits only for a session that is ending: an earlier call that still runs is told as such.
+/// Takes the accounts lock. Waits briefly for a closing session, and returns `Busy` if an earlier call still runs.
 pub(super) async fn be_alone(conn: &mut AdminConn) -> Result<(), AccountsError> {
     let deadline = Instant::now() + ENDING_LIMIT;
     while conn.rows::<Option<u8>>(ONE_AT_A_TIME).await? != [Some(1)] {
@@ -155,12 +155,12 @@ pub(super) async fn be_alone(conn: &mut AdminConn) -> Result<(), AccountsError> 
 async fn kill(conn: &mut AdminConn, id: u64) -> Result<(), AdminError> {
     match conn.execute(&format!("KILL {id}")).await {
         Err(error) if error.ends_connection() => Err(error),
-        // It may have ended meanwhile.
+        // The connection may have closed in the meantime.
         _ => Ok(()),
     }
 }
 
-/// Locks accounts and ends their connections; returns when none is left and none can come. `conn` is a session of its own.
+/// Locks accounts and kills their connections. Returns once none remain or can appear. `conn` is a dedicated session.
 pub async fn lock_out(mut conn: AdminConn, users: &[String]) -> Result<(), AccountsError> {
     be_alone(&mut conn).await?;
     lock(&mut conn, users).await?;
@@ -173,13 +173,13 @@ async fn lock(conn: &mut AdminConn, users: &[String]) -> Result<(), AdminError> 
     conn.execute(&lock).await
 }
 
-/// Ends the connections of accounts that are locked; returns when none is left and none can come.
+/// Kills the connections of locked accounts. Returns once none remain and no login can still succeed.
 async fn disconnect(conn: &mut AdminConn, users: &[String]) -> Result<(), AccountsError> {
     let lost: Vec<String> = conn.rows(LOST_THREADS).await?;
     if let Some(lost) = lost.into_iter().find(|lost| lost != "0") {
         return Err(AccountsError::Unseen(lost));
     }
-    // A login reads its account once it has a number and before it is known by name: whoever has a later number than this finds the lock.
+    // A login reads its account after it gets an id and before it shows a user name, so any later id sees the lock.
     let newest: Vec<Option<u64>> = conn
         .rows("SELECT MAX(processlist_id) FROM performance_schema.threads")
         .await?;
@@ -207,7 +207,7 @@ async fn disconnect(conn: &mut AdminConn, users: &[String]) -> Result<(), Accoun
     }
 }
 
-/// Whoever has its rights, given in one statement, and no lock is whole.
+/// Creates, grants and unlocks accounts. One GRANT gives all privileges, so a granted, unlocked account is complete.
 async fn make(conn: &mut AdminConn, users: &[String], password: &str) -> Result<(), AdminError> {
     if users.is_empty() {
         return Ok(());

@@ -9,22 +9,22 @@ use vt_proto::topology::Endpoint;
 use super::quoted;
 use crate::mysqld::admin_conn::{AdminConn, AdminError};
 
-/// `rpl_stop_replica_timeout` is 2 s; a little more for the answer.
+/// The timeout of STOP REPLICA: `rpl_stop_replica_timeout` (2 s) plus time for the answer.
 const STOP_LIMIT: Duration = Duration::from_millis(2_400);
-/// A thread that can be stopped has stopped by then, also one that is connecting.
+/// How long STOP waits before the thread is killed. A responsive thread stops sooner, even while connecting.
 const KILL_AFTER: Duration = Duration::from_millis(150);
 const START_LIMIT: Duration = Duration::from_secs(5);
-/// Relay logs may be hundreds of gigabytes that have to be deleted.
+/// The timeout of RESET REPLICA, which may have to delete hundreds of gigabytes of relay logs.
 const RESET_LIMIT: Duration = Duration::from_secs(600);
-/// So often is the source's silence seen: a heartbeat each 0.2 s on an idle stream.
+/// The source sends a heartbeat every 0.2 s on an idle stream, so that its failure is noticed quickly.
 pub(super) const HEARTBEAT_PERIOD_S: &str = "0.2";
-/// Tries one a second, for years: giving up would leave nobody to start it again.
+/// One retry per second for years: if the IO thread gave up, nothing would restart it.
 pub(super) const RETRY_COUNT: u32 = 100_000_000;
 
-/// STOP REPLICA IO_THREAD, whatever state it shows. Success means that STOP has returned.
+/// Runs STOP REPLICA IO_THREAD, whatever state the thread shows. Success means that STOP has returned.
 ///
-/// STOP wakes the thread once every two seconds, and one that waits for a source which hangs may miss that: so it is woken from
-/// beside, by a kill. What it has half received is owed to nobody.
+/// STOP wakes the thread only every two seconds, and a thread that waits for a hung source may miss that, so it is also
+/// killed from `spare`. A partly received transaction was never acknowledged, and may be lost.
 pub async fn stop_io_thread(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), AdminError> {
     stop(
         conn,
@@ -35,7 +35,7 @@ pub async fn stop_io_thread(conn: &mut AdminConn, spare: &mut AdminConn) -> Resu
     .await
 }
 
-/// STOP, with a kill of the threads when it is late, again and again until it returns.
+/// Runs a STOP statement and, if it is slow, kills the threads repeatedly until it returns.
 async fn stop(
     conn: &mut AdminConn,
     spare: &mut AdminConn,
@@ -65,7 +65,7 @@ async fn kill_threads(conn: &mut AdminConn, names: &str) -> Result<(), AdminErro
     let ids: Vec<u64> = conn.rows(&query).await?;
     for id in ids {
         match conn.execute(&format!("KILL {id}")).await {
-            // It may have ended meanwhile.
+            // The thread may have exited in the meantime.
             Err(error) if error.ends_connection() => return Err(error),
             _ => {}
         }
@@ -73,21 +73,21 @@ async fn kill_threads(conn: &mut AdminConn, names: &str) -> Result<(), AdminErro
     Ok(())
 }
 
-/// Starts the IO thread alone.
+/// Starts only the IO thread.
 pub async fn start_io_thread(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("START REPLICA IO_THREAD", START_LIMIT)
         .await
 }
 
-/// Starts the applier alone.
+/// Starts only the applier (the SQL thread).
 pub async fn start_sql_thread(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("START REPLICA SQL_THREAD", START_LIMIT)
         .await
 }
 
-/// Stops both threads and forgets the channel, with its relay log: only after everything whole in it is applied.
+/// Stops both threads and removes the channel and its relay log. All complete transactions must be applied first.
 ///
-/// An applier in the middle of a transaction whose rest never came would wait for it and keep its locks: it is killed, which
+/// An applier inside an incompletely received transaction would wait forever and keep its locks, so it is killed, which
 /// rolls that transaction back.
 pub async fn reset(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), AdminError> {
     let threads = "'thread/sql/replica_io', 'thread/sql/replica_sql', 'thread/sql/replica_worker'";
@@ -100,7 +100,7 @@ fn ca_text(ca: Option<&Path>) -> String {
         .unwrap_or_default()
 }
 
-/// mysqld reads the file at each connection, and checks the certificate's CA and host before it logs in.
+/// The TLS options of a channel. On each connect, mysqld reads the CA file and verifies the source before login.
 fn trust(ca: Option<&Path>) -> String {
     format!(
         "SOURCE_SSL_CA = '{}', SOURCE_SSL_VERIFY_SERVER_CERT = {}",
@@ -129,7 +129,7 @@ pub async fn configure(
     password: &str,
     ca: Option<&Path>,
 ) -> Result<(), AdminError> {
-    // Each server has its automatic certificate at least, and no settings that turn TLS off.
+    // TLS is always available: every server has at least its generated certificate, and cannot turn TLS off.
     let trust = trust(ca);
     let statement = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = '{}', \
@@ -144,8 +144,8 @@ pub async fn configure(
         .await
 }
 
-/// Another source on the same channel, or another account, with the IO thread stopped and the SQL thread running: keeps the relay log.
-/// The heartbeat is named again, since each CHANGE sets it back to half of `replica_net_timeout`.
+/// Changes the channel's source or account. The IO thread must be stopped and the SQL thread running, which keeps the
+/// relay log. The heartbeat is set again, because each CHANGE resets it to half of `replica_net_timeout`.
 pub async fn repoint(
     conn: &mut AdminConn,
     source: &Endpoint,

@@ -11,21 +11,21 @@ use crate::mysqld::{
     prepared,
 };
 
-/// Who waits for it waits with all writers.
+/// The timeout for disabling writes. It is short because all writers wait meanwhile.
 const CLOSE_LIMIT: Duration = Duration::from_millis(300);
-/// `lock_wait_timeout` is 1 s, the least that mysqld takes, for each of two locks; then the statement has ended by itself.
+/// After this long the statement has certainly ended: it waits for two locks, each for at most 1 s (the minimum).
 const CERTAIN_LIMIT: Duration = Duration::from_millis(2_500);
-/// A statement that is told to end has ended then, unless it rolls back much.
+/// How long a killed statement takes to end, unless it has much to roll back.
 const END_OF_STATEMENT: Duration = Duration::from_millis(5);
 const OPEN_LIMIT: Duration = Duration::from_secs(4);
 
-/// Single statements that may write. Those that commit are not among them: their clients would not learn how that ends.
+/// Autocommit statements that may write, except those already committing, whose clients would not learn the outcome.
 const SINGLE_WRITES: &str = "performance_schema.events_transactions_current \
      JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'YES' \
      AND COALESCE(processlist_state, '') NOT REGEXP 'semi-sync|handler commit' \
      AND COALESCE(processlist_info, '') NOT REGEXP '(?s)^([[:space:](]|/[*].*?[*]/)*select[^a-z0-9_$]'";
 
-/// Why the server is not closed. It stays as it was, for good.
+/// Why the server could not be made read-only. It is unchanged, and the attempt cannot take effect later.
 #[derive(Debug, thiserror::Error)]
 pub enum CloseError {
     #[error(transparent)]
@@ -36,7 +36,7 @@ pub enum CloseError {
     Prepared,
 }
 
-/// Disconnects applications and keeps them away. Replication stays: its account may connect.
+/// Turns on `offline_mode`, which disconnects and refuses applications. Replication accounts can still connect.
 pub async fn cut_sessions(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("SET GLOBAL offline_mode = ON", CLOSE_LIMIT)
         .await
@@ -48,8 +48,8 @@ pub async fn restore_sessions(conn: &mut AdminConn) -> Result<(), AdminError> {
         .await
 }
 
-/// `super_read_only`. Behind a commit that waits it would hang, outlive its client and fire later: so the statement itself gives
-/// up after a second, is killed before, and its end is awaited.
+/// Turns on `super_read_only`. Behind a waiting commit the statement would hang, outlive its client and take effect
+/// later. So it has a 1 s lock timeout, is killed even earlier, and is always awaited.
 pub async fn close(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), CloseError> {
     conn.execute("SET SESSION lock_wait_timeout = 1").await?;
     let id = conn.id();
@@ -62,17 +62,17 @@ pub async fn close(conn: &mut AdminConn, spare: &mut AdminConn) -> Result<(), Cl
         spare.execute(&format!("KILL QUERY {id}")).await?;
     }
     match closing.await {
-        // It was about to succeed.
+        // The statement succeeded before the KILL took effect.
         Ok(()) => Ok(()),
         Err(_) => Err(CloseError::Waits),
     }
 }
 
-/// Ends the transactions that applications still have open, then closes. Closing waits for single statements that write, and those that take
-/// too long are ended.
+/// Kills the applications' open transactions, then makes the server read-only. That waits for autocommit writes, and
+/// slow ones are killed.
 ///
-/// A closed server still takes XA COMMIT, which would add a transaction behind the last one that the next primary waits for. So where a
-/// transaction is prepared, applications are kept away before the server is closed, until it is another's replica.
+/// A read-only server still accepts XA COMMIT, which would add a transaction after the last one that the next primary
+/// waits for. So if a transaction is prepared, applications are locked out first, until this server is a replica.
 pub async fn close_for_demotion(
     conn: &mut AdminConn,
     spare: &mut AdminConn,
@@ -90,9 +90,9 @@ pub async fn close_for_demotion(
         restore_sessions(conn).await?;
     }
     closed?;
-    // In this order, because a closed server also takes XA PREPARE.
+    // Check in this order, because a read-only server also accepts XA PREPARE.
     if !is_cut && (has_open_xa(conn).await? || has_prepared(conn).await?) {
-        // It has begun meanwhile. Nobody has heard yet that this server is closed, and the next attempt knows.
+        // An XA transaction began meanwhile. Nothing has reported read-only yet, so undo it; the retry will see the XA.
         open_for_agent(conn).await?;
         open_for_all(conn).await?;
         return Err(CloseError::Prepared);
@@ -110,9 +110,10 @@ async fn has_open_xa(conn: &mut AdminConn) -> Result<bool, AdminError> {
     Ok(!conn.rows::<u8>(&query).await?.is_empty())
 }
 
-/// Ends the applications' sessions of these transactions. Whether there were any.
+/// Kills the application sessions that run these transactions. Returns whether there were any.
 ///
-/// A statement that runs is ended before its session is: what a killed session was about to get can reach whoever connects at this moment.
+/// A running statement is killed before its session, because a killed session's pending response can reach another
+/// client that connects at that moment.
 async fn end(conn: &mut AdminConn, transactions: &str) -> Result<bool, AdminError> {
     let query = format!(
         "SELECT processlist_id, processlist_command = 'Sleep' FROM {transactions} \
@@ -125,7 +126,7 @@ async fn end(conn: &mut AdminConn, transactions: &str) -> Result<bool, AdminErro
         let runs = open.iter().any(|(_, sleeps)| !sleeps);
         for (id, sleeps) in open {
             let what = if sleeps || may_run { "" } else { "QUERY " };
-            // It may have ended by itself meanwhile.
+            // The session may have ended in the meantime.
             match conn.execute(&format!("KILL {what}{id}")).await {
                 Err(error) if error.ends_connection() => return Err(error),
                 _ => {}
@@ -139,14 +140,14 @@ async fn end(conn: &mut AdminConn, transactions: &str) -> Result<bool, AdminErro
     Ok(found)
 }
 
-/// The agent may write, applications may not.
+/// Allows the agent to write, but not applications.
 pub async fn open_for_agent(conn: &mut AdminConn) -> Result<(), AdminError> {
-    // Setting super_read_only off leaves read_only as it is; it is set first all the same.
+    // Turning `super_read_only` off does not change `read_only`, but `read_only` is set first to be safe.
     let opening = "SET GLOBAL read_only = ON, GLOBAL super_read_only = OFF";
     conn.execute_within(opening, OPEN_LIMIT).await
 }
 
-/// Everybody may write.
+/// Allows all accounts to write.
 pub async fn open_for_all(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("SET GLOBAL read_only = OFF", OPEN_LIMIT)
         .await

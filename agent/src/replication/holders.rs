@@ -8,24 +8,24 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// A holder of `GET_LOCK` that has been idle, or in one statement, for two seconds is not about to release it. DDL is found by the locks
-/// that only DDL takes, so that a prepared statement and a procedure count too.
+/// A `GET_LOCK` holder that has been idle, or in one statement, for two seconds is not about to release it. DDL is
+/// detected by the locks that only DDL takes, which also covers prepared statements and procedures.
 ///
-/// It reads every metadata lock, of which one client can take any number, so its time is limited.
+/// The query has a time limit, because it reads every metadata lock and one client can take any number of them.
 const QUERY: &str = "SELECT /*+ MAX_EXECUTION_TIME(250) */ COUNT(IF(object_type = 'USER LEVEL LOCK' AND processlist_time < 2, 1, NULL)), \
      MAX(IF(object_type = 'TABLE' AND lock_type IN ('SHARED_UPGRADABLE', 'SHARED_NO_WRITE', 'EXCLUSIVE') \
      AND processlist_command <> 'Sleep', GREATEST(processlist_time, 0), NULL)) \
      FROM performance_schema.metadata_locks JOIN performance_schema.threads ON thread_id = owner_thread_id \
      WHERE lock_status = 'GRANTED'";
 
-/// A read-only server is not asked: it has nothing to hand over.
+/// Finds named locks and running DDL. A read-only server is skipped, because it will not be switched over.
 pub async fn look(conn: &mut AdminConn, is_read_only: bool) -> Result<Holders, AdminError> {
     if is_read_only {
         return Ok(Holders::default());
     }
     let query = format!("{QUERY} AND {IS_CLIENT}");
     let rows: Vec<(u64, Option<u64>)> = match conn.rows(&query).await {
-        // This is part of every look at a primary, which must not count as silent for it.
+        // This runs in every observation of a primary, so a failure here must not make it appear unresponsive.
         Err(error) if !error.ends_connection() => {
             tracing::debug!(%error, "cannot read which sessions hold locks");
             Vec::new()
@@ -47,7 +47,7 @@ mod tests {
     use crate::mysqld::{APP_USER, testing::TestTablet};
 
     #[tokio::test]
-    async fn a_query_that_mysqld_gives_up_does_not_fail_the_look() {
+    async fn a_failed_lock_query_reports_no_holders_and_keeps_the_connection() {
         let tablet = TestTablet::up("z-1").await;
         let mut admin = tablet.admin().await;
         let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;

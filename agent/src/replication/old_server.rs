@@ -24,18 +24,18 @@ use super::{
 };
 use crate::mysqld::admin_conn::AdminConn;
 
-/// A name of its own tells it from the tablet's usual channel, also after a restart. A tablet never has both.
+/// The channel's name distinguishes it from the default channel, even after a restart. A tablet never has both.
 pub(super) const CHANNEL: &str = "old_server";
-/// To stop, an applier finishes its transaction; to move, it deletes its relay logs.
+/// Long, because STOP waits for the applier's current transaction, and repositioning deletes the relay logs.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(600);
 const GAPS_PAUSE: Duration = Duration::from_millis(100);
 const ASK_LIMIT: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(500);
-/// An older answer says nothing of whether the server is still read-only.
+/// How long the old server's answer is trusted. An older one does not prove that it is still read-only.
 const ANSWER_LASTS: Duration = Duration::from_secs(3);
 const SYNTAX_ERROR: u16 = 1064;
 
-/// How far a channel without GTIDs has applied, by its row of SHOW REPLICA STATUS.
+/// The position up to which a channel without GTIDs has applied, from its row of SHOW REPLICA STATUS.
 pub(super) fn applied(row: &Row) -> Option<Position> {
     (text(row, "Auto_Position")? == "0").then(|| Position::File {
         name: text(row, "Relay_Source_Log_File").unwrap_or_default(),
@@ -49,14 +49,14 @@ fn number(row: &Row, column: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Starts the channel, and makes it first where there is none.
+/// Starts the channel to the old server, and creates it first if it does not exist.
 pub async fn follow(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusError> {
     let is_there = conn.row("SHOW REPLICA STATUS").await?.is_some();
     match is_there {
         true => run(conn, "STOP REPLICA").await?,
         false => configure(conn, follow).await?,
     }
-    // mysqld forgets filters when it ends.
+    // Replication filters do not survive a restart of mysqld.
     run(conn, &filter(follow)).await?;
     if is_there && matches!(follow.dump, Some(Position::File { .. })) {
         fetch_again(conn).await?;
@@ -111,7 +111,7 @@ async fn configure(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusEr
     run(conn, &statement).await
 }
 
-/// By tables and not by databases: that filter would leave out an ALTER TABLE that was sent with another default database.
+/// Filters by table, because a database filter would skip an ALTER TABLE sent with another default database.
 fn filter(follow: &Follow) -> String {
     let patterns = follow.databases.iter();
     let patterns =
@@ -122,8 +122,8 @@ fn filter(follow: &Follow) -> String {
     )
 }
 
-/// After a crash mysqld may not know how much it had received, and without GTIDs it would apply twice what it receives twice.
-/// So the applier finishes what its workers had begun, and everything behind that is fetched again.
+/// After a crash mysqld may not know how much it had received, and without GTIDs it would apply duplicates. So the
+/// applier finishes what its workers had begun, and everything after that is fetched again.
 async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
     run(conn, "START REPLICA SQL_THREAD UNTIL SQL_AFTER_MTS_GAPS").await?;
     loop {
@@ -139,7 +139,7 @@ async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
             let statement = format!("CHANGE REPLICATION SOURCE TO {}", place(&name, offset));
             return run(conn, &statement).await;
         }
-        // It looks whether it is done only before the next event, and there may be none.
+        // The applier checks its UNTIL condition only before the next event, and there may be none.
         let state = text(row, "Replica_SQL_Running_State").unwrap_or_default();
         match state.contains("has read all relay log") {
             true => run(conn, "STOP REPLICA SQL_THREAD").await?,
@@ -148,7 +148,7 @@ async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
     }
 }
 
-/// The old server's newest answer.
+/// Polls the old server's status in the background, and holds its latest answer.
 #[derive(Debug, Default)]
 pub struct Asking {
     asking: JoinSet<Result<OldServer, String>>,
@@ -157,7 +157,7 @@ pub struct Asking {
 }
 
 impl Asking {
-    /// Waits for nothing: what is not known yet is known at a later look.
+    /// Returns the latest answer without waiting, and starts the next query in the background if it is due.
     pub fn look(&mut self, follow: &Follow) -> Option<Result<OldServer, String>> {
         if let Some(Ok(said)) = self.asking.try_join_next() {
             self.said = self.asked.map(|at| (at, said));
@@ -179,7 +179,7 @@ impl Asking {
 }
 
 async fn ask(follow: &Follow) -> anyhow::Result<OldServer> {
-    // As the channel does: encrypted, and no certificate is verified.
+    // Connect like the channel: with TLS if configured, but without verifying the certificate.
     let options = options(&follow.source, (&follow.user, &follow.password.0));
     let mut conn =
         Conn::new(options.ssl_opts(follow.tls.then(|| super::source::tls(None)))).await?;

@@ -7,10 +7,10 @@ use std::{fs, time::Instant};
 use crate::mysqld::admin_conn::AdminConn;
 
 const THREAD: &str = "SELECT thread_os_id FROM performance_schema.threads WHERE name IN ('thread/sql/replica_io', 'thread/sql/slave_io')";
-/// How often it wakes up without having received anything.
+/// The fewest wake-ups that count as receiving data. The thread may wake up once without any.
 const WAKES_MIN: u64 = 2;
 
-/// How often the receiving thread had slept when it was looked at last, and when that changed.
+/// The receiver thread's id and sleep count at the last check, and when that count last grew.
 #[derive(Debug, Default)]
 pub struct Receiver {
     seen: Option<(u64, u64)>,
@@ -18,7 +18,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Time since it received something, as far as that was seen. Asked only where the source seems to be lost.
+    /// The time since the thread was last seen receiving data. Called only when the source seems to be lost.
     pub async fn moved_ms(&mut self, conn: &mut AdminConn) -> Option<u64> {
         let threads: Vec<Option<u64>> = conn.rows(THREAD).await.ok()?;
         let thread = threads.into_iter().next().flatten()?;
@@ -43,7 +43,7 @@ impl Receiver {
     }
 }
 
-/// How often a thread has slept, by its status in /proc.
+/// Parses the number of voluntary context switches from a thread's status in /proc.
 fn sleeps(status: &str) -> Option<u64> {
     let line = |line: &str| {
         line.strip_prefix("voluntary_ctxt_switches:")?
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_that_wakes_up_receives() {
+    fn repeated_wake_ups_of_the_io_thread_count_as_receiving_data() {
         let status =
             "Name:\treplica_io\nvoluntary_ctxt_switches:\t17\nnonvoluntary_ctxt_switches:\t3\n";
         assert_eq!(sleeps(status), Some(17));
@@ -70,7 +70,7 @@ mod tests {
             ((7, 11), false),
             ((7, 19), true),
             ((7, 19), true),
-            // Another thread: nothing is known of it.
+            // A different thread has no earlier count to compare with.
             ((8, 90), false),
         ] {
             receiver.note(seen, Instant::now());

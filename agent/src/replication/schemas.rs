@@ -13,19 +13,19 @@ use vt_agent_core::{SchemaChangeState, Schemas};
 use super::{quoted, status::StatusError};
 use crate::mysqld::{INTERNAL_SCHEMA, admin_conn::AdminConn};
 
-/// For so long an answer is kept: somebody may drop a schema by hand.
+/// How long the result is cached. It must expire, because somebody may drop a schema by hand.
 pub const LASTS: Duration = Duration::from_secs(1);
-/// A table or schema that is not there yet.
+/// The error codes for a table or schema that does not exist.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 
-/// The last answer, and to what.
+/// The cached result, with the schemas that were asked for and the time of the query.
 #[derive(Debug, Default)]
 pub struct KeptSchemas {
     kept: Option<(Vec<String>, Instant, Schemas)>,
 }
 
 impl KeptSchemas {
-    /// The answer, less than a second old. Nothing where nobody asks, and then nothing is kept either.
+    /// Returns a result that is less than a second old. If `wanted` is `None`, clears the cache and returns `None`.
     pub async fn look(
         &mut self,
         conn: &mut AdminConn,
@@ -50,7 +50,7 @@ impl KeptSchemas {
         Ok(Some(self.kept.insert(kept).2.clone()))
     }
 
-    /// Something has changed them, or may have.
+    /// Clears the cache, because the schemas may have changed.
     pub fn forget(&mut self) {
         self.kept = None;
     }

@@ -8,18 +8,18 @@ use crate::mysqld::{
     version::{OLDEST, Version},
 };
 
-/// The longest time-out mysqld takes, in ms: longer than any outage. A finite one would be a deadline of the wall clock.
+/// The longest semi-sync timeout that mysqld accepts, in ms. A shorter one would be a wall-clock deadline.
 const TIMEOUT_MS: u64 = 1_000_000_000_000_000_000;
-/// Switching off waits for the receiver of acknowledgements, up to a second.
+/// The timeout for switching semi-sync. Turning it off waits up to a second for the ack receiver thread.
 const SWITCH_LIMIT: Duration = Duration::from_secs(4);
 
-/// It waits for commits under way, which take as long as their disk; writers wait for it.
+/// The timeout for rotating the binary log. Rotation waits for running commits to reach the disk, and blocks writers.
 const ROTATE_LIMIT: Duration = Duration::from_millis(400);
 
-/// Reading so much takes no time that counts: about a millisecond for each megabyte.
+/// A smaller binary log is not rotated, because reading it takes only about a millisecond per megabyte.
 const ROTATE_BYTES_MIN: u64 = 1 << 20;
 
-/// Each commit waits for `acks` replicas from now on, for ever.
+/// Makes each commit wait for acknowledgements from `acks` replicas, without a timeout.
 pub async fn enable_source(conn: &mut AdminConn, acks: u32) -> Result<(), AdminError> {
     let statement = format!(
         "SET GLOBAL rpl_semi_sync_source_timeout = {TIMEOUT_MS}, \
@@ -31,12 +31,12 @@ pub async fn enable_source(conn: &mut AdminConn, acks: u32) -> Result<(), AdminE
     conn.execute_within(&statement, SWITCH_LIMIT).await
 }
 
-/// The present binary log ends and a new one begins, unless it is short. It is written into none.
+/// Starts a new binary log file, unless the current one is small. The statement itself is not logged.
 pub async fn rotate_binary_log(conn: &mut AdminConn) -> Result<(), AdminError> {
     let version: Vec<String> = conn.rows("SELECT VERSION()").await?;
     let version = version.first().and_then(|text| text.parse().ok());
     let show = Version::show_binary_log_status(version.unwrap_or(OLDEST));
-    // File, position, and what this version does not set.
+    // The file, the position, and three columns that are not needed here.
     let status: Vec<(String, u64, String, String, String)> = conn.rows(show).await?;
     if status
         .iter()
@@ -47,7 +47,7 @@ pub async fn rotate_binary_log(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within("FLUSH BINARY LOGS", ROTATE_LIMIT).await
 }
 
-/// Only on a closed server without waiting commits: it would release them.
+/// Call this only on a read-only server without waiting commits, because it would release them unacknowledged.
 pub async fn disable_source(conn: &mut AdminConn) -> Result<(), AdminError> {
     conn.execute_within(
         "SET GLOBAL rpl_semi_sync_source_enabled = OFF",
@@ -56,7 +56,7 @@ pub async fn disable_source(conn: &mut AdminConn) -> Result<(), AdminError> {
     .await
 }
 
-/// Takes effect when the IO thread starts.
+/// Sets whether this replica acknowledges. The change takes effect when the IO thread starts.
 pub async fn set_replica(conn: &mut AdminConn, enabled: bool) -> Result<(), AdminError> {
     let word = if enabled { "ON" } else { "OFF" };
     conn.execute_within(

@@ -18,12 +18,12 @@ use crate::{
     mysqld::{APP_USER, CLONE_USER, uncopied},
 };
 
-/// How long another server may take to say what it has.
+/// The timeout for querying another server.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Between two questions, where the first had no answer.
+/// The pause before a failed query is retried.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Which server a server is, and what it has executed.
+/// A server's uuid and its executed GTID set.
 pub type ServerPosition = (String, GtidSet);
 
 pub(super) fn options(server: &Endpoint, (user, password): (&str, &str)) -> OptsBuilder {
@@ -36,7 +36,7 @@ pub(super) fn options(server: &Endpoint, (user, password): (&str, &str)) -> Opts
         .stmt_cache_size(0)
 }
 
-/// Verified by the CAs in this file; without one, any certificate is accepted.
+/// TLS options that verify the server with the CAs in this file. Without a file, any certificate is accepted.
 pub(super) fn tls(ca: Option<&Path>) -> SslOpts {
     match ca {
         Some(ca) => SslOpts::default()
@@ -48,7 +48,7 @@ pub(super) fn tls(ca: Option<&Path>) -> SslOpts {
     }
 }
 
-/// Asks another server. The connection ends with the life of that server.
+/// Returns another server's uuid and GTID set, and the connection, which breaks if that mysqld restarts.
 pub async fn ask(
     server: &Endpoint,
     password: &str,
@@ -69,8 +69,8 @@ pub async fn ask(
     Ok(((uuid, set), conn))
 }
 
-/// Tables of another server that a copy of it would leave empty, as `schema.table (ENGINE)`. Asked with the routers' account, which may see
-/// them.
+/// Lists another server's tables that CLONE would leave empty, as `schema.table (ENGINE)`. It uses the routers'
+/// account, which is allowed to see them.
 pub async fn not_copied(
     server: &Endpoint,
     password: &str,
@@ -88,7 +88,7 @@ pub async fn not_copied(
         .map_err(|error| format!("{place} did not list its tables: {error}"))
 }
 
-/// The connection of a replica to its source, and what the source had since it began.
+/// A replica's current connection to its source, and the source's GTID set as read during that connection.
 #[derive(Debug, Default)]
 pub struct Source {
     connection: Option<Connection>,
@@ -105,7 +105,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// None while the source is not connected.
+    /// Returns `None` while the channel is not connected to its source.
     fn of(channel: &Channel, life: Incarnation) -> Option<Self> {
         let uuid = channel.source_uuid.clone();
         let uuid = uuid.filter(|_| channel.io == ThreadState::On)?;
@@ -115,7 +115,7 @@ impl Connection {
 }
 
 impl Source {
-    /// Adds to the channel what its source had. Waits for nothing: what is not known yet is known at a later look.
+    /// Adds the source's GTID set to `channel`, if it is known. Never waits: the query runs in the background.
     pub fn look(
         &mut self,
         channel: &mut Channel,

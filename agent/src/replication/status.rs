@@ -17,16 +17,16 @@ use crate::mysqld::{
     version::Version,
 };
 
-/// What is looked at besides replication; each costs a query.
+/// The optional parts of an observation. Each costs an extra query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Interest {
-    /// The connections of ackers, while commits wait for long.
+    /// Whether to read the ackers' connections, which is needed while commits have waited for long.
     pub ackers: bool,
     /// Schemas that should exist, and the schema changes that were recorded.
     pub schemas: Option<Vec<String>>,
 }
 
-/// Why mysqld's answer is of no use.
+/// Why mysqld's status could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum StatusError {
     #[error(transparent)]
@@ -41,10 +41,10 @@ impl StatusError {
     }
 }
 
-/// Heartbeats come every 200 ms.
+/// The age at which a heartbeat counts as late. They arrive every 200 ms.
 const HEARTBEAT_LATE_MS: u64 = 400;
 
-/// The order of the queries of one observation, which travel together.
+/// The queries of one observation follow, in the order in which they are sent in one round trip.
 const FLAGS: &str = "SELECT @@global.server_uuid, @@global.read_only, @@global.super_read_only, @@global.offline_mode, \
      @@global.rpl_semi_sync_source_enabled, @@global.rpl_semi_sync_source_wait_for_replica_count, \
      @@global.rpl_semi_sync_replica_enabled, VERSION(), @@global.gtid_owned, @@global.max_connections";
@@ -67,19 +67,20 @@ type Flags = (
     u32,
 );
 
-/// Transactions that are open now, of more than a single statement. InnoDB's own table would be a tenth of a second old, for which writers
-/// would wait. Each look counts them, though only a demotion needs it: for the first time mysqld opens these tables, which takes as long.
-/// A session shows a prepared XA transaction as active also after its commit, so only XA RECOVER counts those.
+/// Open multi-statement transactions. `innodb_trx` could be 0.1 s stale, which would make writers wait. Only a demotion
+/// needs the count, but every observation runs it, because first opening these tables takes as long. A prepared XA
+/// transaction still shows as active after its commit, so only XA RECOVER counts those.
 pub(super) const APP_TRANSACTIONS: &str = "performance_schema.events_transactions_current \
      JOIN performance_schema.threads USING (thread_id) WHERE state = 'ACTIVE' AND autocommit = 'NO' \
      AND NOT xa_state <=> 'PREPARED'";
 
-/// A replica that acknowledges says so in a variable of its own session before it asks for the stream.
+/// Selects the newest acker's connection. An acker sets a user variable before it requests the binary log.
 const NEWEST_ACKER: &str = "SELECT MAX(processlist_id) FROM performance_schema.threads \
      JOIN performance_schema.user_variables_by_thread USING (thread_id) \
      WHERE processlist_command LIKE 'Binlog Dump%' AND variable_name = 'rpl_semi_sync_replica' AND variable_value = '1'";
 
-/// Ages in microseconds: of the last heartbeat, of the last event, and how long the oldest transaction that is being applied was committed ago. The zero time of MySQL means never.
+/// The ages in microseconds of the last heartbeat, of the last event, and of the commit of the oldest transaction being
+/// applied. MySQL's zero timestamp means never.
 const AGES: &str = "SELECT \
      (SELECT TIMESTAMPDIFF(MICROSECOND, NULLIF(last_heartbeat_timestamp, 0), NOW(6)) \
         FROM performance_schema.replication_connection_status WHERE channel_name IN ('', 'old_server') LIMIT 1), \
@@ -91,8 +92,8 @@ const AGES: &str = "SELECT \
 
 type Ages = (Option<i64>, Option<i64>, Option<i64>);
 
-/// How far the source's stream was read, and since when no further: within a long transaction there are neither heartbeats nor
-/// ends of transactions, and it is heard all the same.
+/// The position read from the source, and when it last advanced. During a long transaction no heartbeat or commit
+/// arrives, so only this shows that the source is alive.
 #[derive(Debug, Default)]
 pub struct Stream {
     read_to: Option<(String, String)>,
@@ -100,7 +101,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Time since it moved, as far as that was seen.
+    /// The time since the read position was last seen to advance.
     fn moved_ms(&mut self, now: Instant, read_to: Option<(String, String)>) -> Option<u64> {
         if self.read_to != read_to {
             let known = self.read_to.is_some();
@@ -112,18 +113,18 @@ impl Stream {
     }
 }
 
-/// What one look leaves to the next.
+/// State that is carried from one observation to the next.
 #[derive(Debug, Default)]
 pub struct PreviousPoll {
     stream: Stream,
     receiver: Receiver,
     pub schemas: KeptSchemas,
-    /// Connections that are there, and how many mysqld takes.
+    /// The number of open connections, and `max_connections`.
     pub connections: (u32, u32),
 }
 
-/// The prepared branches of atomic commits on an open server. Their routers end them within milliseconds, and a demotion
-/// that did not wait for that would have to disconnect all sessions.
+/// Counts the prepared branches of atomic commits on a writable server. Their routers end them within milliseconds, and
+/// a demotion that did not wait for that would have to disconnect all sessions.
 async fn committing_branches(conn: &mut AdminConn, is_closed: bool) -> Result<u32, AdminError> {
     if is_closed {
         return Ok(0);
@@ -159,7 +160,7 @@ pub async fn observe(
     let received = executed.union(&gtid_set(&retrieved.unwrap_or_default())?);
     if let (Some(channel), Some(row)) = (&mut channel, &row) {
         let ages: Ages = first(ages)?.unwrap_or_default();
-        // A server without GTIDs sends none to compare.
+        // A source without GTIDs gives no GTID sets to compare.
         let foreign = channel.foreign.as_ref();
         let is_counted = foreign.is_none_or(|it| it.applied.is_none());
         let is_caught_up = received == executed && (is_counted || ages.2.is_none());
@@ -204,7 +205,7 @@ pub async fn observe(
     })
 }
 
-/// `uuid:5#33:6#34`: each number with the thread that has it.
+/// Parses `gtid_owned`, such as `uuid:5#33:6#34`, and drops the thread id after each number.
 fn owned(text: &str) -> Result<GtidSet, StatusError> {
     let mut parts = text.split('#');
     let mut numbers = parts.next().unwrap_or_default().to_owned();
@@ -290,7 +291,7 @@ fn thread_state(text: &str) -> ThreadState {
     }
 }
 
-/// Turns ages into what they mean.
+/// Derives the channel's heartbeat age and replication lag from the measured ages.
 fn judge_ages(channel: &mut Channel, ages: Ages, all_applied: bool) {
     let ms = |age: Option<i64>| age.map(|age_us| u64::try_from(age_us / 1_000).unwrap_or(0));
     let (heartbeat, event, applying) = (ms(ages.0), ms(ages.1), ms(ages.2));
@@ -318,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owned_transactions_are_read_without_their_threads() {
+    fn gtid_owned_is_parsed_without_its_thread_ids() {
         let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         assert_eq!(owned("").unwrap(), GtidSet::new());
         let expected: GtidSet = format!("{uuid}:5-6:9").parse().unwrap();
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_judged() {
+    fn heartbeat_age_and_lag_are_derived_from_the_measured_ages() {
         use ThreadState::{Connecting, On};
         let ms = |ms: i64| Some(ms * 1_000);
         for (name, io, ages, applied, age, lag) in [
@@ -383,14 +384,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_moves_is_heard() {
+    fn an_advancing_read_position_counts_as_hearing_from_the_source() {
         let (mut stream, began) = (Stream::default(), Instant::now());
         let looks = [(0, 4), (700, 4), (1_400, 900), (2_100, 900), (2_800, 1_800)];
         let seen = looks.map(|(at_ms, position)| {
             let read_to = ("binlog.000001".to_owned(), position.to_string());
             stream.moved_ms(began + Duration::from_millis(at_ms), Some(read_to))
         });
-        // Nothing is known of the time before the first look.
+        // The first observation has no earlier position to compare with.
         assert_eq!(seen, [None, None, Some(0), Some(700), Some(0)]);
     }
 }

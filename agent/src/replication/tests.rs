@@ -17,7 +17,7 @@ use crate::mysqld::{
 };
 
 #[tokio::test]
-async fn a_primary_is_asked_and_closed() {
+async fn a_primarys_schemas_are_cached_and_demotion_stops_commits_but_not_reads() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     schemas_are_asked_for_now_and_then(&mut admin).await;
@@ -25,7 +25,7 @@ async fn a_primary_is_asked_and_closed() {
     nothing_is_committed_behind_a_demotion(&tablet, &mut admin).await;
 }
 
-/// XA COMMIT ignores `super_read_only`: by the session that prepared, and by any other.
+/// XA COMMIT ignores `super_read_only`, both in the session that prepared and in any other.
 async fn nothing_is_committed_behind_a_demotion(tablet: &TestTablet, admin: &mut AdminConn) {
     admin
         .carry_out(&[
@@ -90,7 +90,7 @@ async fn schemas_are_asked_for_now_and_then(admin: &mut AdminConn) {
     admin.carry_out(&["SET SESSION sql_log_bin = ON"]).await;
 }
 
-/// A statement that only reads goes on; a transaction is ended, whatever it has done, and so is a single write that takes long.
+/// A plain read continues. Every open transaction is killed, and so is a slow autocommit write.
 async fn a_demotion_leaves_reads_alone(tablet: &TestTablet, admin: &mut AdminConn) {
     admin
         .carry_out(&[

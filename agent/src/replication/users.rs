@@ -23,14 +23,14 @@ use crate::mysqld::{
     users::{Account, Held, MONITORING_SCHEMA},
 };
 
-/// So long at a time: other actions wait meanwhile.
+/// The time budget of one call. It is short because the supervisor's other actions wait meanwhile.
 const TURN: Duration = Duration::from_millis(1_000);
-/// Of one account in a turn, so that each turn gets further than the one before.
+/// The fewest statements run for an account in one call, so that every call makes progress.
 const STATEMENTS_MIN: usize = 50;
 const LOGIN_LIMIT: Duration = Duration::from_millis(500);
-/// Wrong password, unknown or locked account.
+/// The error codes of a refused login: wrong password, or an unknown, expired or locked account.
 const NOT_LET_IN: [u16; 3] = [1045, 1862, 3118];
-/// Something was made by this account, which must be there for it to work.
+/// The error code for dropping an account that is the definer of a stored object.
 const IS_DEFINER: u16 = 4006;
 
 const ACCOUNTS: &str = "SELECT user, COALESCE(user_attributes->>'$.metadata.vitrail', ''), SHA2(authentication_string, 256), \
@@ -45,19 +45,19 @@ const EVERYWHERE: &str = "SELECT grantee, privilege_type FROM information_schema
 /// The passwords that accounts are made with.
 pub struct Secrets<'a> {
     pub socket: &'a Path,
-    /// The passwords of users follow from that of the routers' own account.
+    /// The credentials file. Users' passwords are derived from that of the routers' own account.
     pub file: &'a PasswordFile,
 }
 
-/// What is left to do.
+/// Whether account changes remain to be made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     Nothing,
-    /// There was no more time, or the agent has got the rights for it only now.
+    /// Time ran out, or the agent has only just gained the necessary privileges.
     More,
 }
 
-/// An account as it stands in the server.
+/// An account as it currently exists on the server.
 #[derive(Debug)]
 struct StoredAccount {
     print: String,
@@ -68,8 +68,8 @@ struct StoredAccount {
 
 type Prints = BTreeMap<String, String>;
 
-/// Makes the accounts those of `wanted`. `known` remembers what passwords looked like when they were set. `conn` is a session of its own and
-/// used up by this; `spare` helps where closing is late.
+/// Makes the server's accounts match `wanted`. `known` remembers the password hashes as they were set. `conn` is a
+/// dedicated session; `spare` kills a slow switch back to read-only.
 pub async fn settle(
     mut conn: AdminConn,
     spare: &mut AdminConn,
@@ -118,7 +118,7 @@ pub async fn settle(
     let flags: Vec<bool> = conn.rows("SELECT @@global.super_read_only").await?;
     let is_closed = flags == [true];
     if is_closed {
-        // `read_only` stays on: nobody but this session may write, and what it writes is in no binary log.
+        // `read_only` stays on, so only this session can write, and its writes are not in the binary log.
         fence::open_for_agent(&mut conn).await?;
     }
     let mut changing = Changing {
@@ -194,12 +194,12 @@ async fn find(conn: &mut AdminConn) -> Result<BTreeMap<String, StoredAccount>, A
     Ok(found)
 }
 
-/// Of `'app'@'%'`.
+/// Extracts the user name from a grantee such as `'app'@'%'`.
 fn named(grantee: &str) -> Option<&str> {
     grantee.strip_prefix('\'')?.strip_suffix("'@'%'")
 }
 
-/// What makes the agents' own accounts whole. Statements with passwords.
+/// Returns the statements that repair the internal accounts. They contain passwords.
 async fn internal(
     conn: &mut AdminConn,
     found: &BTreeMap<String, StoredAccount>,
@@ -220,7 +220,7 @@ async fn internal(
         let login =
             AdminConn::connect_as(secrets.socket, (user, &password.used), LOGIN_LIMIT).await;
         let code = login.err().and_then(|error| error.code());
-        // For an account that is not there any error may come.
+        // A login to a missing account can fail with any error code.
         if !found.contains_key(user) || code.is_some_and(|code| NOT_LET_IN.contains(&code)) {
             tracing::warn!(%user, "recreating an internal account that is missing or refuses its login");
             statements.extend(makes.unwrap_or_default());
@@ -234,20 +234,20 @@ async fn internal(
     );
     let asks: Vec<u64> = conn.rows(&query).await?;
     if asks == [0] {
-        // Tablets of the first version.
+        // Tablets created by the first version of Vitrail lack this privilege.
         statements.push(format!("GRANT XA_RECOVER_ADMIN ON *.* TO '{APP_USER}'@'%'"));
     }
     if found
         .get(APP_USER)
         .is_some_and(|it| it.held.tables.len() < 2)
     {
-        // Tablets from before atomic commits.
+        // Tablets created before atomic commits existed lack these grants.
         statements.extend(app_commit_grants());
     }
     Ok(statements)
 }
 
-/// Gives the agent's account the right to hand on what it has, which tablets of the first version lack. It counts from the next login on.
+/// Gives the agent's account GRANT OPTION, which tablets of the first version lack. It applies from the next login.
 async fn may_grant(conn: &mut AdminConn) -> Result<bool, AdminError> {
     let query = format!("SELECT grant_priv = 'Y' FROM mysql.user WHERE user = '{ADMIN_USER}'");
     let may: Vec<bool> = conn.rows(&query).await?;
@@ -272,7 +272,7 @@ struct Changing<'a> {
     known: &'a mut Prints,
     secret: &'a str,
     file: &'a PasswordFile,
-    /// The users whose accounts lack the passwords that follow from `file`.
+    /// The users whose accounts lack the passwords that are derived from `file`.
     stale: &'a BTreeSet<String>,
 }
 
@@ -293,7 +293,7 @@ impl Changing<'_> {
             conn.execute_secret("changing an internal account", statement, QUERY_TIMEOUT)
                 .await?;
         }
-        // One account that mysqld refuses must not keep the other users out, nor dropped ones in.
+        // An error on one account must not prevent creating or dropping the others.
         let (mut refusal, mut users) = (None, Vec::new());
         let mut go_on = |name: &str, done: Result<(), AdminError>| match done {
             Err(error) if !error.ends_connection() => {
@@ -343,7 +343,7 @@ impl Changing<'_> {
                 .await?;
         }
         for (index, statement) in account.grants(held).iter().enumerate() {
-            // Rights on many tables in many shards take thousands of statements. The next turn finds what is missing.
+            // Grants on many tables in many shards take thousands of statements. The next call does the rest.
             if index >= STATEMENTS_MIN
                 && statement.starts_with("GRANT CREATE")
                 && Instant::now() >= until
@@ -353,8 +353,8 @@ impl Changing<'_> {
             conn.execute(statement).await?;
         }
         let mut last = vec![account.seal(self.secret)];
-        // The second password is that of the former rights, except during a change of passwords. A router that has not
-        // heard of new rights then waits until it has.
+        // The secondary password normally belongs to the previous rights, but a password change needs that slot. A
+        // router that does not know the new rights yet must then wait until it does.
         if self.file.is_changing() || self.stale.contains(&account.name) {
             let name = format!("'{}'@'%'", quoted(&account.name));
             let unknown = passwords::attribute(passwords::UNKNOWN);
@@ -366,13 +366,13 @@ impl Changing<'_> {
             conn.execute_secret("ALTER USER", &statement, QUERY_TIMEOUT)
                 .await?;
         }
-        // The password has a new salt now. If this attempt fails later, the next must not take that for a change.
+        // The password has a new salt. If this attempt fails later, the next must not mistake that for tampering.
         self.known.remove(&account.name);
         Ok(Left::Nothing)
     }
 }
 
-/// What was made by this user goes on to work: then the account stays, and nobody gets in with it.
+/// Drops the account. If it is the definer of stored objects, it is locked instead, so that they keep working.
 async fn drop_user(conn: &mut AdminConn, name: &str) -> Result<(), AdminError> {
     let account = format!("'{}'@'%'", quoted(name));
     match conn

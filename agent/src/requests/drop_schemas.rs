@@ -20,7 +20,7 @@ use crate::{
     uplink::desired::Arrival,
 };
 
-/// No further DROP begins after the first time, and one may take the second. The coordinator waits 8 s for the answer.
+/// No DROP starts after `TURN`, and each may take `DROP_LIMIT`. The coordinator waits 8 s for the answer.
 const TURN: Duration = Duration::from_secs(2);
 const DROP_LIMIT: Duration = Duration::from_secs(4);
 /// MySQL's ER_LOCK_WAIT_TIMEOUT.
@@ -52,7 +52,7 @@ impl SchemaDropper {
         self.queue.run(dropping).await
     }
 
-    /// The deletion may not have arrived here yet, or somebody may have created the keyspace again.
+    /// Why the schemas must not be dropped now. The deletion may not have arrived, or the keyspace was recreated.
     fn obstacle(&self, keyspace: &str) -> Option<&'static str> {
         match self.orders.borrow().as_ref().map(|it| &it.desired.goal) {
             Some(Goal::Primary { schemas, .. }) => schemas
@@ -64,9 +64,9 @@ impl SchemaDropper {
     }
 
     async fn drop_schemas(&self, keyspace: &str) -> anyhow::Result<DroppedSchemas> {
-        // Its letters need no escaping.
+        // A valid keyspace name needs no escaping.
         keyspace.parse::<KeyspaceName>()?;
-        // The routers' account, because it cannot write to a primary that is being closed, or to a system schema.
+        // Use the routers' account, which cannot write to a system schema or to a primary that is being demoted.
         let login = (APP_USER, self.credentials.app.expose());
         let mut conn = AdminConn::connect_as(&self.socket, login, CONNECT_TIMEOUT).await?;
         conn.execute("SET SESSION lock_wait_timeout = 1").await?;

@@ -43,12 +43,12 @@ const UNITS: [&str; 3] = [
     "vt-coordinator.service",
 ];
 
-/// The leader waits a second for the whole answer.
+/// The timeout for a query to mysqld. The leader waits only one second for the whole answer.
 const QUERY_LIMIT: Duration = Duration::from_millis(500);
 /// Inspections in progress. A disk that hangs keeps no more threads than these.
 const INSPECTIONS_MAX: usize = 4;
 
-/// What other parts of the agent have found wrong.
+/// The problems that other parts of the agent have found.
 pub struct Problems {
     pub unresolved_names: watch::Receiver<Vec<String>>,
     /// None without a tablet.
@@ -64,11 +64,11 @@ pub struct Inspector {
     file_users: Vec<String>,
     certificate: Option<Live>,
     registry: Arc<Registry>,
-    /// The guard's line to mysqld is the supervisor's, so this file tells which process it is.
+    /// The file with mysqld's pid. It is read because only the supervisor has a connection to the guard.
     pid_file: PathBuf,
-    /// How routers name this agent's mysqld, its socket, and the password there.
+    /// The name by which routers know this agent's mysqld, its socket, and the password for it.
     mysqld: Option<(String, PathBuf, Secret)>,
-    /// None of them holds a secret: those are in the credentials file and the users file.
+    /// The files that an operator may request. None holds a secret: those are in the credentials and users files.
     files: Vec<(&'static str, PathBuf)>,
 }
 
@@ -138,7 +138,7 @@ impl Inspector {
         Some(TableSizes { tables })
     }
 
-    /// Sessions are still worth showing if mysqld does not answer in time.
+    /// Asks mysqld for its lock waits. `None` if it does not answer in time; the sessions are still reported then.
     fn lock_waits(&self, wanted: &Inspect) -> Option<Vec<LockWait>> {
         let (server, socket, password) = self
             .mysqld
@@ -164,7 +164,7 @@ impl Inspector {
         let system = System::new_with_specifics(wanted).ok();
         let memory = system.as_ref().filter(|it| it.total_memory() > 0);
         let mysqld = text(&self.pid_file).trim().parse::<u32>().ok();
-        // The file outlives a mysqld that was killed, and another process may have its number by now.
+        // The pid file outlives a killed mysqld, and another process may have that pid by now.
         let mysqld = mysqld.filter(|pid| text(format!("/proc/{pid}/comm")).starts_with("mysqld"));
         let own = process("vt-agent", std::process::id());
         let is_hidden = |unit: &&str| {
@@ -229,7 +229,7 @@ fn query<T, E>(asking: impl Future<Output = Result<T, E>>) -> Option<T> {
     Handle::current().block_on(limited).ok()?.ok()
 }
 
-/// A cluster on loopback has no connection between hosts, and no host to keep a secret from.
+/// This host's security weaknesses. A cluster on loopback has no connections or secrets between hosts.
 fn security_facts(config: &Config) -> SecurityFacts {
     let file = config.credentials.file();
     let is_shared = !config.http_listen.ip().is_loopback();
@@ -243,7 +243,7 @@ fn security_facts(config: &Config) -> SecurityFacts {
     }
 }
 
-/// Empty if it cannot be read.
+/// A file's content; empty if it cannot be read.
 fn text(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

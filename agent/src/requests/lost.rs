@@ -21,7 +21,7 @@ use crate::{
     mysqld::{lost::list, rewind::TAIL_FILE},
 };
 
-/// Of one piece: a message of a stream is at most four times as long.
+/// The size limit of one chunk. A message on the coordinator stream may be four times as large.
 const PIECE_BYTES_MAX: usize = 1 << 20;
 
 pub struct LostFiles {
@@ -73,7 +73,7 @@ impl LostFiles {
     }
 }
 
-/// By its name among what lies there: a path that leads elsewhere is none of these.
+/// Finds a listed directory by name. A path that leads outside the directory matches none.
 fn find(directory: &Path, name: &str) -> Result<LostTransactions, String> {
     let path = directory.join(name);
     let is_named = |kept: &LostTransactions| {
@@ -98,7 +98,7 @@ fn read(tail: &Path, offset: u64, length: usize) -> std::io::Result<(Vec<u8>, u6
     Ok((content, total_bytes))
 }
 
-/// Only what was looked at: what lies there may have become another since.
+/// Removes the directory only if it has exactly the named GTIDs: it may have changed since the operator looked.
 fn remove(path: &Path, kept: &GtidSet, named: &str) -> Result<(), String> {
     let named: GtidSet = named
         .parse()
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_are_read_up_to_the_end() {
+    async fn lost_transactions_are_read_in_chunks_up_to_the_end_of_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let files = lost_files(directory.path());
         for (offset, length_max, expected) in
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_named_exactly_is_removed() {
+    async fn lost_transactions_are_removed_only_if_the_gtid_set_matches_exactly() {
         let directory = tempfile::tempdir().unwrap();
         let files = lost_files(directory.path());
         let forget = async |gtids: &str| {

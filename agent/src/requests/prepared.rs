@@ -74,7 +74,7 @@ mod tests {
     use crate::mysqld::testing::{OPEN_WITH_TABLE, TestTablet};
 
     #[tokio::test]
-    async fn what_a_lost_client_prepared_is_seen_and_ended() {
+    async fn transactions_prepared_by_a_disconnected_client_can_be_listed_and_ended() {
         let tablet = TestTablet::up("zone1-100").await;
         let mut admin = tablet.admin().await;
         admin.carry_out(&OPEN_WITH_TABLE).await;
@@ -106,7 +106,7 @@ mod tests {
                 transaction: Some(transaction),
                 commit,
             };
-            // A session that has just ended lets go of it a moment later.
+            // A session that has just closed releases its prepared transaction a moment later.
             let ended = eventually("its end", async || handler.end(&end).await.ok());
             ended.await.unwrap();
             let error = handler.end(&end).await.unwrap_err();

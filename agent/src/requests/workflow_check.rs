@@ -7,7 +7,7 @@ use vt_proto::wire::{WorkflowCheck, WorkflowCheckResult};
 
 use super::queue::Queue;
 
-/// The coordinator waits a little longer.
+/// The timeout of a workflow check. The coordinator's is a little longer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(90);
 const CHECKS_MAX: usize = 16;
 

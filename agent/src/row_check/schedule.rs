@@ -18,14 +18,14 @@ pub struct Facts<'a> {
     pub random: u64,
 }
 
-/// Returns whether it has changed the check. A comparison that is running must then stop.
+/// Updates the check and returns whether it changed, in which case a running comparison must stop.
 pub fn step(check: &mut RowCheck, order: Option<RowCheckOrder>, facts: &Facts<'_>) -> bool {
     let new_uuid = facts.server_uuid.filter(|it| *it != check.server_uuid);
     if let Some(uuid) = new_uuid {
         *check = RowCheck {
             server_uuid: uuid.to_owned(),
-            // A former primary gets a new uuid without new data, so differences are looked for again soon.
-            // Otherwise the tablets of a cluster are spread over the week.
+            // A former primary gets a new uuid but keeps its data, so known differences are rechecked soon. Otherwise
+            // the checks of a cluster's tablets are spread over the week.
             next_unix_ms: match check.differences.is_empty() {
                 true => facts.now_ms + DAY_MS + facts.random % (WEEK_MS - DAY_MS),
                 false => facts.now_ms + 60_000,
@@ -69,7 +69,7 @@ fn begin(check: &mut RowCheck, id: String) {
     };
 }
 
-/// After an error, the check soon continues where it was.
+/// Records the end of a check. After an error, it is soon resumed where it stopped.
 pub fn end(check: &mut RowCheck, error: Option<String>, now_ms: u64) {
     (check.is_running, check.ended_unix_ms) = (false, now_ms);
     check.next_unix_ms = now_ms + if error.is_some() { RETRY_MS } else { WEEK_MS };

@@ -27,19 +27,19 @@ use crate::{
     replication::{accounts, control, fence, old_server, semisync, source},
 };
 
-/// How long mysqld may take to end and to come back with the copied data.
+/// How long mysqld may take to exit and restart with the cloned data.
 const CLONE_RESTART_LIMIT: Duration = Duration::from_secs(600);
-/// So often may it end before it answers.
+/// How many times mysqld may exit after a clone before the clone counts as failed.
 const COPY_LIVES_MAX: u64 = 5;
-/// Between two looks at a mysqld that comes back.
+/// The interval between checks of a restarting mysqld.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the core would be given as the reason.
+/// The result of an action. The error text is passed to the core.
 type ActionResult = Result<(), String>;
-/// The same, with what is to be written down where success comes to something else than the action's own.
+/// Like `Outcome`, but a success may carry a record to persist instead of the action's usual one.
 pub(super) type Settled = Result<Option<Record>, String>;
 
-/// Whether it may be given up half-way when a newer epoch arrives. What works on data files ends by itself.
+/// Whether a newer epoch may cancel the action half-way. Actions that change data files always run to their end.
 pub(super) fn is_interruptible(action: &Action) -> bool {
     !matches!(
         action,
@@ -57,7 +57,6 @@ fn said<E: std::fmt::Display>(error: E) -> String {
     error.to_string()
 }
 
-/// Carries out one action.
 pub(super) async fn carry_out(host: &mut Host, action: &Action) -> Settled {
     host.passwords = Passwords::from(&*host.credentials.file());
     match action {
@@ -66,7 +65,7 @@ pub(super) async fn carry_out(host: &mut Host, action: &Action) -> Settled {
     }
 }
 
-/// What is impossible is settled by a copy; what only fails is tried again, for a copy takes away what could have been kept.
+/// Requests a clone if truncation is impossible. Other failures are retried, because a clone destroys the lost rows.
 async fn cut_tail(host: &Host, kept: &GtidSet, epoch: Epoch) -> Settled {
     let done = rewind(&host.layout, &host.binaries, kept, epoch).await;
     host.probes.lost.scan_now().await;
@@ -116,7 +115,7 @@ async fn simply(host: &mut Host, action: &Action) -> ActionResult {
     }
 }
 
-/// What one or two administrative connections suffice for.
+/// Runs the actions that need only one or two administrative connections.
 async fn on_connection(host: &mut Host, action: &Action) -> ActionResult {
     match action {
         Action::StopIoThread => {
@@ -217,7 +216,7 @@ async fn mark(host: &Host, marker: Marker, text: Option<String>) -> ActionResult
 }
 
 async fn start(host: &mut Host) -> ActionResult {
-    // Also renders my.cnf anew: the agent may have been upgraded.
+    // This also renders my.cnf again, because the agent may have been upgraded.
     host.init().find().map_err(said)?;
     remove_durably(&host.layout.given_up()).map_err(said)?;
     host.pool.clear();
@@ -233,7 +232,7 @@ async fn kill(host: &mut Host) -> ActionResult {
     Ok(())
 }
 
-/// Asks the donor first: nothing is replaced by less than is here, but for what nobody kept.
+/// Clones the donor, after checking that it has all of this tablet's transactions except those in `may_lose`.
 async fn clone(
     host: &mut Host,
     donor: &Endpoint,
@@ -250,7 +249,7 @@ async fn clone(
     trust(conn, ca).await.map_err(said)?;
     let left_empty = source::not_copied(donor, host.credentials.app.expose(), ca).await;
     let left_empty = left_empty.unwrap_or_else(|reason| {
-        // A donor may keep applications away, and a second copy is worth more than what such tables hold.
+        // Clone anyway: the donor may be in `offline_mode`, and a second copy matters more than such tables.
         tracing::info!(%reason, "cannot check the donor for tables that CLONE would leave empty");
         Vec::new()
     });
@@ -270,7 +269,7 @@ async fn clone(
         .parse()
         .map_err(said)?;
     let mut missing = own.subtract(may_lose).subtract(&donor_has);
-    // A server gets another uuid with other data: when its tail was cut, or its data were replaced.
+    // The donor got a new uuid when its tail was cut or its data replaced, so ignore the GTIDs of its old one.
     if let Some(former) = followed.filter(|uuid| *uuid != donor_uuid) {
         missing = missing.subtract(&own.of_server(former));
     }
@@ -280,7 +279,7 @@ async fn clone(
         ));
     }
     forget_start(&host.layout).map_err(said)?;
-    // CLONE refuses where nothing at all may be written; mysqld comes back closed, and if it fails the core closes it.
+    // CLONE fails under `super_read_only`. mysqld restarts read-only, and after a failure the core restores that.
     fence::open_for_agent(conn).await.map_err(said)?;
     let socket = host.layout.socket();
     let admin = host.credentials.admin.clone();
@@ -305,7 +304,7 @@ async fn clone(
     become_another(host).await
 }
 
-/// The tablet's own data stay until the copy is whole and has its accounts. The core starts mysqld afterwards.
+/// Clones a server outside the cluster. The tablet's data stays until the clone is ready. The core then starts mysqld.
 async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     let into = host.init().make_room(follow).await.map_err(said)?;
     let (socket, admin) = (host.layout.socket(), host.credentials.admin.clone());
@@ -313,11 +312,11 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     let mut conn = conn.map_err(said)?;
     // A server outside the cluster has no certificate of the cluster's CA.
     trust(&mut conn, None).await.map_err(said)?;
-    // CLONE refuses where nothing at all may be written.
+    // CLONE fails under `super_read_only`.
     fence::open_for_agent(&mut conn).await.map_err(said)?;
     let cloned = clone_beside(conn, (&socket, admin.expose()), follow, &into).await;
     if let Err(CloneError::Admin(error)) = &cloned {
-        // The core would close it too, and that success would end the pause before the next attempt.
+        // Restore read-only here: if the core did it, that success would reset the backoff before the next attempt.
         let (conn, spare) = host.pool.both().await.map_err(said)?;
         fence::close(conn, spare).await.map_err(said)?;
         return Err(error.to_string());
@@ -328,7 +327,7 @@ async fn clone_old_server(host: &mut Host, follow: &Follow) -> ActionResult {
     host.init().adopt(follow).await.map_err(said)
 }
 
-/// MySQL copies within a series only, and says so in words that name no way out.
+/// Checks that CLONE supports the donor's version, because MySQL's own error does not say how to fix it.
 async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> ActionResult {
     const VERSION: &str = "SELECT VERSION()";
     let own: Vec<String> = conn.rows(VERSION).await.map_err(said)?;
@@ -347,8 +346,8 @@ async fn clones_from(conn: &mut AdminConn, donors: &mut Conn) -> ActionResult {
     ))
 }
 
-/// The numbers that its former data had beyond the copy would be given again, and servers take what has the same number for the same.
-/// And mysqld would find the former relay logs, which CLONE leaves in their place, and take what is in them for received.
+/// After a clone, gives mysqld a new uuid, so that it does not reuse GTIDs of its former data. Also resets replication,
+/// because CLONE leaves the old relay logs in place and mysqld would treat their contents as received.
 async fn become_another(host: &mut Host) -> ActionResult {
     let deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
     let mut is_reset = false;
@@ -356,7 +355,7 @@ async fn become_another(host: &mut Host) -> ActionResult {
         if tokio::time::Instant::now() >= deadline {
             return Err(error);
         }
-        // To give up would throw a whole copy away.
+        // Retry, because giving up would waste a complete clone.
         tracing::warn!(%error, "the setup after a copy failed; retrying");
         tokio::time::sleep(10 * RESTART_PAUSE).await;
     }
@@ -374,7 +373,7 @@ async fn end_former(host: &mut Host, is_reset: &mut bool) -> ActionResult {
     forget_identity(&host.layout).map_err(said)
 }
 
-/// The guard starts mysqld again by itself after a copy, unless it had adopted it. While it runs, its recovery may take as long as it needs.
+/// Waits for mysqld to restart after a clone; the guard does so unless it had adopted it. Recovery has no time limit.
 async fn comes_back(host: &mut Host, life: u64) -> ActionResult {
     let mut deadline = tokio::time::Instant::now() + CLONE_RESTART_LIMIT;
     loop {

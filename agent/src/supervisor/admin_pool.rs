@@ -11,12 +11,12 @@ use crate::{
     mysqld::admin_conn::{AdminConn, AdminError},
 };
 
-/// Between two logins for the second connection: a refused one must not cost every round its time.
+/// The pause between login attempts for the spare connection, so that refused logins do not slow every round.
 const SPARE_RETRY: Duration = Duration::from_millis(500);
-/// Longest wait for the second connection; it is only kept ready.
+/// The login timeout for the spare connection. It is short because the connection is not needed yet.
 const SPARE_LIMIT: Duration = Duration::from_millis(200);
 
-/// The connections.
+/// The main and the spare administrative connection.
 pub(super) struct AdminPool {
     socket: PathBuf,
     password: Secret,
@@ -36,7 +36,7 @@ impl AdminPool {
         }
     }
 
-    /// The connection in use; the second one takes over where it has ended.
+    /// Returns the main connection. If it has closed, the spare replaces it.
     pub(super) async fn main(&mut self) -> Result<&mut AdminConn, AdminError> {
         if self.main.as_ref().is_none_or(|conn| !conn.is_open()) {
             self.main = self.spare.take().filter(AdminConn::is_open);
@@ -48,7 +48,7 @@ impl AdminPool {
         Ok(self.main.insert(conn))
     }
 
-    /// Both; for what needs a second one to end the first.
+    /// Returns both connections, for actions that use the spare to kill a statement on the main one.
     pub(super) async fn both(&mut self) -> Result<(&mut AdminConn, &mut AdminConn), AdminError> {
         self.main().await?;
         if self.spare.as_ref().is_none_or(|conn| !conn.is_open()) {
@@ -60,7 +60,7 @@ impl AdminPool {
         }
     }
 
-    /// Keeps the second one ready, now and then, without waiting long.
+    /// Reopens the spare connection if necessary, with a rate limit and a short timeout.
     pub(super) async fn keep_spare(&mut self) {
         let due = self
             .spare_tried
@@ -74,7 +74,7 @@ impl AdminPool {
         self.spare = login.ok();
     }
 
-    /// Forgets both: mysqld has ended.
+    /// Drops both connections after mysqld has exited.
     pub(super) fn clear(&mut self) {
         self.main = None;
         self.spare = None;

@@ -20,16 +20,16 @@ use crate::mysqld::{
     probe::{Written, disk_free_bytes, write_block},
 };
 
-/// The file that the block is in. Where the disk was taken away it lies in the empty mount point, and keeps nobody from making data there.
+/// The probe's file. It is hidden, so that it does not prevent initialising data in an empty mount point.
 const FILE: &str = ".disk-probe";
-/// Between two writes.
+/// The interval between test writes.
 const PERIOD: Duration = Duration::from_millis(250);
-/// A block takes milliseconds; a device that needs longer serves nobody.
+/// A write that takes longer counts as stalled. One block normally takes milliseconds.
 const LIMIT: Duration = Duration::from_millis(1_000);
-/// With less than this a disk is full: superusers may still write where mysqld may not, and files grow by more than a block.
+/// With less free space a disk counts as full: root can still write when mysqld cannot, and files grow by many blocks.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 
-/// What the thread has to say.
+/// The latest results of the disk probe thread.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     /// When the write that is under way began.
@@ -40,7 +40,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// A write that has hung for long.
+    /// The progress of a probe whose write has been hanging for a long time.
     #[cfg(test)]
     pub(super) fn stalled() -> Self {
         Self {
@@ -49,7 +49,7 @@ impl Progress {
         }
     }
 
-    /// What it means now; nothing before the first answer is due.
+    /// The current state of the disk, or `None` until the first write has finished or is late.
     pub(super) fn probe(&self) -> Option<DiskProbe> {
         let is_late = self.begun.is_some_and(|begun| begun.elapsed() > LIMIT);
         let is_short = self.free_bytes.is_some_and(|free| free < FREE_BYTES_MIN);
@@ -74,21 +74,21 @@ impl Progress {
     }
 }
 
-/// Where a block reaches mysqld's disk: beside its directory if that is on the same one, so that nothing foreign lies in it.
+/// Chooses the probe's directory: the agent's if it is on mysqld's disk, to keep foreign files out of mysqld's.
 struct ProbeLocation {
     layout: Layout,
-    /// Tells disks apart.
+    /// Returns the id of the device that a path is on.
     device: fn(&Path) -> Option<u64>,
-    /// mysqld's directory is there, and on a disk of its own.
+    /// Whether mysqld's data directory exists and is on a separate disk.
     is_apart: bool,
 }
 
 impl ProbeLocation {
-    /// Looked at each time, for the first mysqld of a host is made while its agent runs; not doubted any more once it was found, for a disk
-    /// that fails may not even say what it is.
+    /// Returns the directory to write to. It is rechecked each time, because the data directory may be created later.
+    /// Once a separate disk is found it is kept, because a failing disk may not even report its device id.
     fn directory(&mut self) -> &Path {
         let layout = &self.layout;
-        // A directory that is being made must stay empty for it.
+        // A data directory must stay empty while it is being initialised.
         let is_apart = || {
             layout.is_prepared().unwrap_or(false)
                 && (self.device)(&layout.mysql_dir) != (self.device)(&layout.data_dir)
@@ -101,7 +101,7 @@ impl ProbeLocation {
     }
 }
 
-/// Starts the thread. It ends when nobody looks any more.
+/// Starts the probe thread, which ends when all receivers are dropped.
 pub(super) fn watch_disk(layout: Layout) -> watch::Receiver<Progress> {
     let (sender, receiver) = watch::channel(Progress::default());
     thread::spawn(move || {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_thread_says_is_judged_from_outside() {
+    fn disk_state_is_derived_from_write_result_duration_and_free_space() {
         assert_eq!(Progress::default().probe(), None);
         let long = Some(LIMIT * 60);
         let now = Some(Duration::ZERO);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_mysqlds_own_is_found_when_it_is_in_use_and_kept() {
+    fn a_separate_data_disk_is_probed_from_the_moment_it_is_initialised() {
         let data = tempfile::tempdir().unwrap();
         let mysql = data.path().join("mysql");
         let mut place = ProbeLocation {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_is_written_to_until_nobody_looks() {
+    async fn the_probe_thread_reports_a_working_disk_as_good() {
         let directory = tempfile::tempdir().unwrap();
         let mut seen = watch_disk(Layout::new(directory.path(), None));
         let good = seen.wait_for(|progress| progress.last_good.is_some()).await;

@@ -18,36 +18,36 @@ use crate::{
     replication::{identifier, quoted},
 };
 
-/// So long before a failover a change of an event's state may not be noted yet.
+/// The polling interval. A change of an event's state this shortly before a failover may go unrecorded.
 const PERIOD: Duration = Duration::from_millis(500);
-/// A write waits for its acknowledgements as long as the epoch lasts.
+/// The timeout of a write, long enough to wait for acknowledgements until the epoch ends.
 const WRITE_LIMIT: Duration = Duration::from_secs(3_600);
 const LOGIN_LIMIT: Duration = Duration::from_secs(5);
 const NO_SUCH_TABLE: u16 = 1146;
 const EVENTS: &str = "SELECT event_schema, event_name, status, originator = @@global.server_id, definer, \
     character_set_client, collation_connection FROM information_schema.events";
 
-/// A row of that query.
+/// A row of the `EVENTS` query.
 type EventRow = (String, String, String, bool, String, String, String);
 
-/// Who made an event, and how its text is read: ALTER EVENT takes both from its session.
+/// An event's definer and character set, which ALTER EVENT overwrites with those of its session.
 struct EventDefiner {
     definer: String,
     charset: String,
     collation: String,
 }
 
-/// What this tablet is to do about events.
+/// What this tablet must do about scheduled events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Duty {
-    /// It is no open primary.
+    /// The tablet is not an open primary, so it runs no events.
     None,
-    /// It has a dump or a clone of a server that goes on running its events itself.
+    /// Record events without running them: the data is a dump or clone of a server that still runs them.
     Notes(Incarnation),
     Runs(Incarnation),
 }
 
-/// The task that looks after them; it ends with this.
+/// The handle of the task that manages scheduled events. Dropping it aborts the task.
 pub(super) struct Events {
     duty: watch::Sender<Option<Duty>>,
     _task: AbortOnDropHandle<()>,
@@ -58,7 +58,7 @@ struct EventKeeper {
     credentials: Credentials,
     users: KnownUsers,
     conn: Option<AdminConn>,
-    /// The last trouble that was logged.
+    /// The last error that was logged.
     told: String,
 }
 
@@ -127,7 +127,7 @@ impl EventKeeper {
         Ok(())
     }
 
-    /// Makes events and notes agree. Whether there are events.
+    /// Reconciles the events with their recorded states. Returns whether any events exist.
     async fn agree(&mut self, conn: &mut AdminConn) -> Result<bool, AdminError> {
         let rows: Vec<EventRow> = conn.rows(EVENTS).await?;
         let (mut events, mut makers) = (BTreeMap::new(), BTreeMap::new());
@@ -194,7 +194,7 @@ impl EventKeeper {
         Ok(!events.is_empty())
     }
 
-    /// As its definer: whoever alters an event becomes that, and the agent's own account may do far more.
+    /// Enables or disables an event as its definer, or ALTER EVENT would make the more privileged agent the definer.
     async fn switch(
         &mut self,
         (schema, name): &Name,
@@ -220,7 +220,7 @@ impl EventKeeper {
         let switching = async {
             let mut conn =
                 AdminConn::connect_as(&self.socket, (user, &password), LOGIN_LIMIT).await?;
-            // Our statement is in UTF-8.
+            // Our statement is UTF-8, so the event's character set can be used only if it reads the name the same way.
             if event.is_ascii() || charset.starts_with("utf8") {
                 conn.execute(&format!(
                     "SET character_set_client = '{charset}', collation_connection = '{collation}'"

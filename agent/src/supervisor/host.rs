@@ -54,22 +54,22 @@ use crate::{
     },
 };
 
-/// A guard that does not answer so long is started anew.
+/// A guard that does not answer for this long is started again.
 const GUARD_PATIENCE: Duration = Duration::from_millis(500);
-/// How long the agent waits at its start for a guard that is somebody else's to start.
+/// How long a starting agent waits for a guard that something else, such as systemd, starts.
 const GUARD_START_LIMIT: Duration = Duration::from_secs(60);
-/// A start or an exit is pushed within milliseconds; a kill takes as long as mysqld's memory takes to be given back.
+/// How long to wait for the guard to report a start or exit. A kill takes until mysqld's memory is freed.
 const WORD_LIMIT: Duration = Duration::from_secs(8);
-/// One observation of a mysqld that is well, also on a busy host.
+/// The timeout for observing a healthy mysqld, sufficient even on a busy host.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// One that was silent when asked last: whoever orders it fenced must not wait for it.
+/// The timeout for a mysqld that did not answer last time. It is short so that fencing is not delayed.
 const SILENT_LIMIT: Duration = Duration::from_millis(200);
-/// Whoever orders it fenced has done so by then.
+/// After mysqld has been unresponsive for this long, any order to fence it has already arrived.
 const LONG_SILENCE: Duration = Duration::from_secs(10);
-/// Between two questions to a silent one.
+/// The pause between queries to an unresponsive mysqld.
 const SILENT_PAUSE: Duration = Duration::from_millis(300);
 
-/// The parts.
+/// Everything that the supervisor uses to observe and control this host's mysqld.
 pub struct Host {
     pub(super) layout: Layout,
     pub(super) settings: Settings,
@@ -79,7 +79,7 @@ pub struct Host {
     pub(super) credentials: Credentials,
     /// The CAs that verify other tablets. None: any certificate is accepted.
     pub(super) server_ca: Option<PathBuf>,
-    /// The life of mysqld in which its channel is known to have `server_ca`, and this password.
+    /// The mysqld incarnation in which the channel was verified to use `server_ca`, and the password that it had.
     pub(super) channel_login: Option<(u64, String)>,
     /// The account with which this tablet replicates.
     pub(super) replication_user: String,
@@ -87,16 +87,16 @@ pub struct Host {
     pub(super) service: Service,
     pub(super) pool: AdminPool,
     guard: watch::Receiver<Option<Status>>,
-    /// The last word of a guard, kept while none answers: nobody else starts or ends mysqld for us.
+    /// The guard's last status. It is kept while no guard answers, because only a guard starts or stops mysqld.
     status: Status,
     guard_missing: Option<Instant>,
     guard_program: Option<(PathBuf, PathBuf)>,
     boot_id: String,
-    /// The life of mysqld that has answered.
+    /// The last incarnation of mysqld that answered a query.
     answered: Option<Incarnation>,
-    /// When the first question was asked to which there is no answer.
+    /// When the first of the current run of unanswered queries was sent.
     unanswered: Option<Instant>,
-    /// It has answered in this life, and was asked in vain then.
+    /// When a query last failed, if this incarnation of mysqld had answered before.
     silent: Option<Instant>,
     refusal: StartupError,
     known: status::PreviousPoll,
@@ -107,12 +107,12 @@ pub struct Host {
     pub(super) locks: Locks,
     tables: Tables,
     widened: Option<RaisedLimit>,
-    /// What is written to the agent's directory for the guard.
+    /// Runs the writes of the marker files that the guard reads.
     pub(super) marks: DiskWrites,
     pub(super) probes: Arc<Probes>,
 }
 
-/// Why there is nothing to supervise.
+/// Why the host could not be set up for supervision.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     #[error("the boot id of this host cannot be read: {0}")]
@@ -129,7 +129,7 @@ pub enum HostError {
     NoGuard(PathBuf),
 }
 
-/// What is known of a guard that has not spoken.
+/// The status that is assumed until the guard has answered.
 fn unheard() -> Status {
     Status {
         guard_pid: 0,
@@ -155,8 +155,8 @@ fn own_account(tablet: &TabletConfig, mysqld: &MysqldConfig) -> String {
 }
 
 impl Host {
-    /// Finds mysqld, checks what is there, and finds or starts the guard. `guard_program` is the program and the configuration
-    /// to start a guard with; without it the guard is somebody else's to start.
+    /// Finds mysqld, checks the data directory, and finds or starts the guard. `guard_program` is the guard's program
+    /// and configuration file; if it is `None`, something else must start the guard.
     pub async fn open(
         config: &Config,
         tablet: &TabletConfig,
@@ -250,36 +250,36 @@ impl Host {
         }
     }
 
-    /// The guard's words, as they come.
+    /// Returns a receiver for the guard's status updates.
     pub(super) fn guard_events(&self) -> watch::Receiver<Option<Status>> {
         self.guard.clone()
     }
 
-    /// Whether the guard has said something since the last observation.
+    /// Whether the guard's status has changed since the last observation.
     pub(super) fn guard_has_spoken(&self) -> bool {
         self.guard.has_changed().unwrap_or(true)
     }
 
-    /// Whether the last observation was answered.
+    /// False only while mysqld is running but has not answered since it started.
     pub(super) fn is_answering(&self) -> bool {
         let life = Incarnation(self.status.incarnation);
         self.status.pid().is_none() || self.answered == Some(life)
     }
 
-    /// The life of mysqld, by the guard's last word.
+    /// mysqld's incarnation number, from the guard's latest status.
     pub(super) fn incarnation(&self) -> u64 {
         self.status.incarnation
     }
 
-    /// Waits until the guard's pushed word says what its answer said already, so that the next observation does too.
+    /// Waits until the guard's pushed status satisfies `says`, so that the next observation reflects the action.
     pub(super) async fn heard(&mut self, says: impl Fn(&Status) -> bool) {
         let mut guard = self.guard.clone();
         let said = guard.wait_for(|status| status.as_ref().is_some_and(&says));
-        // The action's own limit is the longer one; a late word is taken when it comes.
+        // This timeout is shorter than the action's. A late status is picked up when it arrives.
         let _ = timeout(WORD_LIMIT, said).await;
     }
 
-    /// Everything that is known now.
+    /// Observes the current state of the guard, mysqld and the disk.
     pub(super) async fn observe(&mut self, interest: &Interest) -> Observed {
         self.hear_guard().await;
         let mut observed = Observed {
@@ -344,12 +344,12 @@ impl Host {
         observed
     }
 
-    /// The next look asks for them: work has changed them, or may have.
+    /// Clears the cached schemas, because background work may have changed them.
     pub(super) fn forget_schemas(&mut self) {
         self.known.schemas.forget();
     }
 
-    /// A replica that may lack what it acknowledged is compared with its source.
+    /// Adds the source's GTID set to the observation if this replica may have lost transactions that it acknowledged.
     pub(super) fn ask_source(&mut self, observed: &mut Observed, state: &Persisted) {
         let life = observed.incarnation;
         let server = observed.server.as_mut();
@@ -366,7 +366,7 @@ impl Host {
         }
     }
 
-    /// Tells the tasks beside the loop whether they may write, and what depends on the applier.
+    /// Tells the background tasks whether they may write, and what depends on the applier.
     pub(super) fn note_serving(
         &self,
         observed: &Observed,
@@ -375,10 +375,10 @@ impl Host {
     ) {
         self.probes.note_serving(observed, report.serving.is_some());
         self.locks.note(observed, desired.map(|it| &it.goal));
-        // What it was told last holds for a mysqld that is silent, or is open while no coordinator answers.
+        // The previous duty stays if mysqld does not answer, or is an open primary without a desired state.
         match (report.serving, desired) {
             (None, _) if observed.server.is_some() => self.events.order(Duty::None),
-            // A replica set without shards may be a clone that still has another's events.
+            // A replica set without shards may be a clone that still has its source's events.
             (Some(_), Some(it))
                 if it.follow.is_some()
                     || matches!(&it.goal, Goal::Primary { schemas, .. } if schemas.is_empty()) =>
@@ -390,7 +390,7 @@ impl Host {
         }
     }
 
-    /// Adds what the old server says of itself, while this tablet follows one.
+    /// Adds the old server's status to the observation, while this tablet replicates from one.
     pub(super) fn ask_old_server(&mut self, observed: &mut Observed, follow: Option<&Follow>) {
         let server = observed.server.as_mut();
         match (
@@ -407,7 +407,7 @@ impl Host {
         unanswered.is_some_and(|since| since.elapsed() >= LONG_SILENCE)
     }
 
-    /// Asks within a limit. A mysqld that was silent a moment ago is not waited for again: an order to fence it comes first.
+    /// Queries mysqld with a timeout. One that just failed to answer is skipped, so that fencing is not delayed.
     async fn question(
         &mut self,
         life: Incarnation,
@@ -417,14 +417,14 @@ impl Host {
             Some(asked) if asked.elapsed() < SILENT_PAUSE => {
                 return Err("it did not answer a moment ago".to_owned());
             }
-            // One that is only slow answers by then, and shall not be taken for one that hangs.
+            // Use the full timeout again, so that a slow mysqld is not mistaken for a hung one.
             Some(_) if self.is_silent_for_long() => ASK_LIMIT,
             Some(_) => SILENT_LIMIT,
             None => ASK_LIMIT,
         };
         let answer = match timeout(limit, self.ask(interest)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
-            // The connection goes with its question.
+            // The connection is dropped together with its timed-out query.
             Err(_) => Err(format!("no answer within {} ms", limit.as_millis())),
         };
         let has_answered = self.answered == Some(life);
@@ -445,7 +445,7 @@ impl Host {
         if let Some(channel) = channel.filter(|_| self.channel_login != login) {
             match control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
                 true => self.channel_login = login,
-                // The core then has it configured again, without a loss of the relay log.
+                // This makes the core reconfigure the channel, which keeps the relay log.
                 false => channel.own_account = false,
             }
         }
@@ -453,7 +453,7 @@ impl Host {
         Ok(server)
     }
 
-    /// Takes over the guard's newest word; a missing guard is started anew, where it is ours to start.
+    /// Reads the guard's latest status. Restarts a missing guard if this agent is responsible for starting it.
     async fn hear_guard(&mut self) {
         let newest = self.guard.borrow_and_update().clone();
         if let Some(status) = newest {
@@ -476,7 +476,7 @@ impl Host {
     }
 }
 
-/// The guard's word in the core's terms.
+/// Copies the guard's status into the core's `Observed`.
 pub(super) fn note_process(observed: &mut Observed, status: &Status) {
     observed.incarnation = Incarnation(status.incarnation);
     observed.process = match &status.server {
@@ -490,8 +490,8 @@ pub(super) fn note_process(observed: &mut Observed, status: &Status) {
     }
 }
 
-/// What keeps mysqld from a start if its data are not there. Once it has run they are missing, for a volume that is not mounted leaves a
-/// directory that is absent or empty: others are made in their place only when an operator has given them up.
+/// The process state if the data directory is missing. Once mysqld has run, that may just be an unmounted volume, so a
+/// new directory is created only after an operator has declared the data lost.
 fn without_data(layout: &Layout, incarnation: Incarnation) -> Option<Process> {
     let dir = layout.mysql_dir.display();
     let why = match layout.is_prepared() {
@@ -511,14 +511,14 @@ fn without_data(layout: &Layout, incarnation: Incarnation) -> Option<Process> {
     Some(Process::Held { why })
 }
 
-/// What a fence marker says to people and to us.
+/// The contents of the fence marker: the epoch for the agent, and an explanation for operators.
 pub(super) fn fence_text(epoch: Epoch) -> String {
     format!(
         "epoch {epoch}\nmysqld must not start until the coordinator reports which transactions the new primary has.\n"
     )
 }
 
-/// The epoch of the marker; one without a readable epoch fences all the same, for no epoch that anybody waits for.
+/// The epoch in the fence marker. A marker with an unreadable epoch still fences, but for no awaited epoch.
 fn fence_epoch(data_dir: &Path) -> Option<Epoch> {
     if !Marker::Fence.is_set(data_dir) {
         return None;
@@ -542,7 +542,7 @@ mod tests {
     use crate::mysqld::OWNER_FILE;
 
     #[test]
-    fn data_that_are_missing_are_not_made_anew() {
+    fn missing_data_is_not_reinitialised_until_an_operator_gives_it_up() {
         let host = tempfile::tempdir().unwrap();
         let volume = host.path().join("volume");
         let layout = Layout::new(host.path(), Some(&volume));

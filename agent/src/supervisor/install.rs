@@ -14,7 +14,7 @@ impl Supervisor {
         if let Ok(order) = self.installs.try_recv()
             && !order.outcome.is_closed()
         {
-            // The order that allows it may have come just now.
+            // The desired state that allows the install may have only just arrived.
             self.take_arrival().await;
             let outcome = Box::pin(self.install(order.staged, order.epoch)).await;
             // The job may have been withdrawn.
@@ -37,7 +37,7 @@ impl Supervisor {
             .ok_or("the replica set is changing its primary, so the tablet keeps its data")?;
         self.foreseen = None;
         self.stop_work();
-        // From here on no older order is followed, and no failover counts on what this tablet has acknowledged.
+        // From now on older desired states are refused, and failovers do not rely on this tablet's acknowledgements.
         self.persist(&Record::Promise {
             epoch,
             generation: desired.generation,

@@ -26,10 +26,10 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_millis(500);
-/// While writers wait for the applier, and after a KILL.
+/// The polling interval while writers wait for the applier, and after a KILL.
 const PERIOD_URGENT: Duration = Duration::from_millis(50);
 
-/// The task that watches the locks; it ends with this.
+/// The handle of the task that monitors locks. Dropping it aborts the task.
 pub(super) struct Locks {
     /// None while mysqld does not run.
     applier: watch::Sender<Option<Applier>>,
@@ -69,12 +69,12 @@ impl Locks {
         }
     }
 
-    /// The queue with the longest wait, as of the last look.
+    /// The lock queue with the longest wait, as of the last check.
     pub(super) fn queue(&self) -> Option<LockQueue> {
         self.queue.borrow().clone()
     }
 
-    /// For a mysqld that runs and does not answer, the last observation holds.
+    /// Passes the applier's state to the task. If mysqld runs but does not answer, the previous state stays.
     pub(super) fn note(&self, observed: &Observed, goal: Option<&Goal>) {
         match &observed.server {
             Some(server) => self.order(Some(Applier::of(server, goal))),
@@ -113,7 +113,7 @@ impl Watcher {
         }
     }
 
-    /// Returns the pause before the next look. After an error the next look connects anew.
+    /// Checks the locks once, and returns the pause before the next check. After an error, that one reconnects.
     async fn look(&mut self, applier: Applier) -> Result<Duration, AdminError> {
         let mut conn = match self.conn.take() {
             Some(conn) => conn,
@@ -147,7 +147,7 @@ async fn end(conn: &mut AdminConn, kill: &Kill, limit_ms: u64) -> Result<(), Adm
         "ending a client whose lock blocks replication; see applier_wait_max_s");
     match conn.execute(&statement).await {
         Err(error) if error.ends_connection() => Err(error),
-        // It may have ended by itself meanwhile.
+        // The connection may have closed in the meantime.
         _ => Ok(()),
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn work_name(work: &Work) -> String {
     }
 }
 
-/// What a log line says of an action beyond its name.
+/// The details of an action that are logged after its name.
 pub(super) fn detail(action: &Action) -> String {
     match action {
         Action::Persist(record) => format!("{record:?}"),

@@ -24,10 +24,10 @@ use crate::{
     uplink::{desired::Arrival, report::Outgoing},
 };
 
-/// Between two looks while an action is under way: as often as reports go out.
+/// How often the probes are read while an action runs, which is as often as reports are sent.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// The writers' progress, for whoever looks.
+/// The results of the disk probe and the heartbeat write.
 pub(super) struct Probes {
     disk: watch::Receiver<disk::Progress>,
     open: watch::Sender<writes::Open>,
@@ -36,7 +36,7 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Starts writing blocks to mysqld's disk at once, and rows whenever a life of mysqld is open.
+    /// Starts the disk probe at once, and the heartbeat write whenever mysqld is an open primary.
     pub(super) fn start(layout: Layout, writer: Writer, cancel: CancellationToken) -> Self {
         let (open, is_open) = watch::channel(None);
         Self {
@@ -47,7 +47,7 @@ impl Probes {
         }
     }
 
-    /// Adds what the writes find to an observation.
+    /// Adds the probes' results to an observation.
     pub(super) fn look(&self, observed: &mut Observed) {
         observed.disk_free_bytes = self.disk.borrow().free_bytes();
         observed.disk_probe = self.disk.borrow().probe();
@@ -59,7 +59,7 @@ impl Probes {
         observed.write_probe = self.open_life(observed).map(|_| self.write_probe(waits));
     }
 
-    /// Lets rows be written while this tablet serves as primary. Where its mysqld gives no answer it is as open as it was.
+    /// Enables the heartbeat write while this tablet serves as primary. If mysqld does not answer, nothing changes.
     pub(super) fn note_serving(&self, observed: &Observed, is_serving: bool) {
         let is_mute = is_up(&observed.process) && observed.server.is_none();
         let life = match is_mute {
@@ -70,7 +70,7 @@ impl Probes {
             .send_if_modified(|open| std::mem::replace(open, life) != life);
     }
 
-    /// The life that is open for writes, if it is the one that runs.
+    /// The incarnation of mysqld that accepts writes, if it is the one that is running.
     fn open_life(&self, observed: &Observed) -> writes::Open {
         self.open
             .borrow()
@@ -90,8 +90,8 @@ impl Probes {
         probe.is_some_and(|probe| probe.state != DiskState::Good)
     }
 
-    /// Puts what is found now into the last report; nothing else of it changes. Whether a commit waits for an acknowledgement is
-    /// not asked meanwhile, and what is no longer known is not said.
+    /// Updates only the probe results in the last report. Whether a commit waits for an acknowledgement is not queried
+    /// during an action, so that cause is not reported.
     fn refresh(&self, outgoing: &Outgoing) -> Outgoing {
         let mut fresh = outgoing.clone();
         fresh.report.disk_free_bytes = self.disk.borrow().free_bytes();
@@ -105,20 +105,20 @@ impl Probes {
     }
 }
 
-/// What goes on beside an action.
+/// The monitoring that runs concurrently with an action.
 pub(super) struct BackgroundProbes {
     pub(super) probes: Arc<Probes>,
     pub(super) reports: watch::Sender<Option<Arc<Outgoing>>>,
     pub(super) arrivals: watch::Receiver<Option<Arrival>>,
-    /// The epoch that is followed.
+    /// The epoch of the current desired state.
     pub(super) epoch: Option<Epoch>,
-    /// The action is a write to the agent's own directory, which may be left to itself.
+    /// Whether the action is a write to the agent's own directory, which can safely be abandoned.
     pub(super) may_be_left: bool,
 }
 
 impl BackgroundProbes {
-    /// Tells what the probes find, for a loop that hangs with its disk tells nothing. Ends when the action is to be left: its disk
-    /// is bad, and an order of a newer epoch, a fence perhaps, must not wait for it.
+    /// Keeps reporting probe results, which a loop that hangs on its disk cannot do. Returns if the action must be
+    /// abandoned: the disk is bad, and the order of a newer epoch, such as a fence, must not wait for it.
     pub(super) async fn go_on(self) -> String {
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -160,7 +160,7 @@ mod tests {
         })
     }
 
-    /// What was told while all was well.
+    /// The last report, from when the host was healthy.
     fn last() -> Arc<Outgoing> {
         let report = a_report();
         Arc::new(Outgoing { report, hot: false })
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_that_hangs_the_loop_is_told_and_keeps_no_newer_order_waiting() {
+    async fn a_stalled_disk_is_reported_during_an_action_and_does_not_delay_a_newer_epoch() {
         let (reports, mut seen) = watch::channel(Some(last()));
         let (orders, arrivals) = watch::channel(Some(order(4)));
         let beside = BackgroundProbes {

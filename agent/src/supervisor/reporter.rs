@@ -8,7 +8,7 @@ use vt_proto::{desired::Desired, topology::Tablet};
 
 use crate::{state_file::StateFile, uplink::report::Outgoing};
 
-/// Reports while an action runs: the process may end under it.
+/// Sends reports while an action runs, because mysqld may exit during it.
 pub(super) struct Reporter<'a> {
     pub tablet: &'a Tablet,
     pub state: &'a StateFile,

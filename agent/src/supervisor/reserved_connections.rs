@@ -8,23 +8,23 @@ use crate::mysqld::{
     admin_conn::{AdminConn, AdminError},
 };
 
-/// Connections of accounts that applications do not have, this one among them.
+/// Counts connections, including this one. The caller restricts it to accounts that are not applications'.
 const OWN: &str = "SELECT COUNT(*) FROM performance_schema.threads WHERE type = 'FOREGROUND' AND processlist_id IS NOT NULL";
-/// So many fewer than configured, and it is as before.
+/// The configured limit is restored when this many of its connections are free.
 const CALM: u32 = 8;
 
-/// What mysqld was told to take in place of what was configured.
+/// The configured `max_connections`, and the raised value that mysqld has now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RaisedLimit {
     configured: u32,
     now: u32,
 }
 
-/// What is to be done about so many connections, where mysqld takes `max`.
+/// How to change `max_connections`, given the current number of connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimitChange {
     Nothing,
-    /// There is no room: as many more than configured as are not clients'.
+    /// No slot is free: raise the limit to the configured value plus the number of internal connections.
     Widen {
         configured: u32,
     },
@@ -34,7 +34,7 @@ enum LimitChange {
 }
 
 fn limit_change(widened: Option<RaisedLimit>, connected: u32, max: u32) -> LimitChange {
-    // Somebody else has set it since: that is what is configured now.
+    // If somebody else has changed the limit since, their value counts as the configured one.
     let widened = widened.filter(|it| it.now == max);
     let configured = widened.map_or(max, |it| it.configured);
     match widened {
@@ -46,7 +46,7 @@ fn limit_change(widened: Option<RaisedLimit>, connected: u32, max: u32) -> Limit
     }
 }
 
-/// Keeps the door open. `connections` are those that are there, and how many mysqld takes.
+/// Adjusts `max_connections` so that an internal connection can log in. `max` is its current value.
 pub(super) async fn keep(
     conn: &mut AdminConn,
     widened: &mut Option<RaisedLimit>,
@@ -81,7 +81,7 @@ mod tests {
     };
 
     #[test]
-    fn what_was_configured_comes_back() {
+    fn max_connections_is_raised_when_full_and_restored_when_load_drops() {
         let wide = Some(RaisedLimit {
             configured: 100,
             now: 105,
@@ -92,7 +92,7 @@ mod tests {
             (wide, 106, 105, LimitChange::Widen { configured: 100 }),
             (wide, 99, 105, LimitChange::Nothing),
             (wide, 80, 105, LimitChange::Narrow { configured: 100 }),
-            // An operator wants more.
+            // An operator has raised the limit.
             (wide, 80, 500, LimitChange::Nothing),
             (wide, 500, 500, LimitChange::Widen { configured: 500 }),
         ] {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_that_take_all_connections_keep_no_replica_out() {
+    async fn replicas_can_connect_while_clients_use_up_max_connections() {
         let tablet = TestTablet::up("zone1-100").await;
         let mut admin = tablet.admin().await;
         admin
@@ -130,7 +130,7 @@ mod tests {
         let mut clients = Vec::new();
         let mut replicas = Vec::new();
         for _ in 0..4 {
-            // Clients take whatever they get, after each replica that came.
+            // After each replica connects, clients take every free slot.
             while let Ok(client) = Conn::new(options.clone()).await {
                 clients.push(client);
             }

@@ -9,14 +9,14 @@ use std::{
 use vt_agent_core::observed::Process;
 use vt_proto::epoch::Incarnation;
 
-/// A start that is refused says so in some lines.
+/// How much of the end of the error log is read. A failed start logs only a few lines.
 const TAIL_BYTES: u64 = 16 << 10;
-/// What mysqld writes first.
+/// Text in the first line that mysqld logs at each start.
 const START: &str = "starting as process";
-/// What it says after each refusal, whatever the reason.
+/// The error that mysqld logs after every failed start, whatever the reason.
 const NO_REASON: &str = "Aborting";
 const ERROR: &str = "[ERROR]";
-/// How the guard tells of an end that mysqld chose.
+/// How the guard's description begins when mysqld exited by itself, and not by a signal.
 const EXITED: &str = "exited";
 
 #[derive(Default)]
@@ -25,9 +25,9 @@ pub(super) struct StartupError {
 }
 
 impl StartupError {
-    /// Adds the complaint of this life, which has never answered. Its log is read once.
+    /// Adds the logged error to the exit of an incarnation that never answered. The log is read only once.
     pub(super) fn explain(&mut self, process: &mut Process, life: Incarnation, log: &Path) {
-        // Who is killed has no reason of its own.
+        // A mysqld that was killed has logged no reason.
         let Process::Down { how: Some(how) } = process else {
             return;
         };
@@ -53,7 +53,7 @@ fn tail(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The last complaint since the last start, without time and numbers.
+/// The last error logged since the last start, without its timestamp and error code.
 fn complaint(log: &str) -> Option<String> {
     let since_start = log.rsplit(START).next()?;
     let mut errors = since_start
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_complaint_of_the_last_start_is_the_reason() {
+    fn the_last_error_of_the_last_start_is_reported_as_the_reason() {
         let line = |rest: &str| format!("2026-12-24T15:31:24.835553Z 0 {rest}\n");
         let start =
             line("[System] [MY-010116] [Server] mysqld (mysqld 9.7.4) starting as process 7");

@@ -6,9 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A sleep that lasts so much longer than it should: the processors were busy with others.
+/// A sleep that overruns by this much indicates that the CPUs were busy.
 const OVERSLEPT: Duration = Duration::from_millis(250);
-/// For so long after it a sign counts.
+/// How long the host counts as short of CPU time after the last sign of it.
 const LASTS: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -33,13 +33,13 @@ impl Starved {
     }
 }
 
-/// Whether a thread of a process runs or waits for a processor at this moment. One that was stopped, or whose threads wait for each other, has none.
+/// Whether any thread of the process is running or runnable now. A stopped or deadlocked process has none.
 pub(super) fn wants_processor(pid: u32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else {
         return false;
     };
     let runs = |stat: &str| {
-        // The name in parentheses may hold anything.
+        // The process name in parentheses may contain any character.
         let state = stat
             .rsplit_once(") ")
             .map(|(_, rest)| rest.starts_with('R'));
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_oversleeps_is_starved_for_a_while() {
+    fn a_sleep_that_overruns_marks_the_host_as_starved() {
         let mut starved = Starved::default();
         let period = Duration::from_millis(100);
         starved.slept(period, period * 3);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_runs_wants_a_processor() {
+    fn a_running_process_is_runnable_and_a_missing_one_is_not() {
         assert!(wants_processor(std::process::id()), "this thread runs");
         assert!(!wants_processor(u32::MAX));
     }

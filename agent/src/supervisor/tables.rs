@@ -14,9 +14,9 @@ use crate::{
     mysqld::{admin_conn::AdminConn, uncopied},
 };
 
-/// Nobody makes such tables any more; they go when somebody changes them.
+/// The interval between searches. Such tables are no longer created, and disappear only when somebody alters them.
 const PERIOD: Duration = Duration::from_secs(30);
-/// The data dictionary of many thousand tables takes a while.
+/// The query's timeout. Reading the data dictionary is slow with many thousands of tables.
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ pub(super) struct Tables {
 }
 
 impl Tables {
-    /// What was found last.
+    /// Returns the latest result, and starts the next search in the background if it is due.
     pub(super) fn look(
         &mut self,
         life: Incarnation,

@@ -27,24 +27,24 @@ use crate::{
     },
 };
 
-/// Between two looks whether somebody else has changed an account.
+/// The interval between checks whether somebody else has changed an account.
 const PERIOD: Duration = Duration::from_secs(10);
-/// A look takes long where an account statement waits for something.
+/// The timeout of that check, which is slow while an account statement is waiting.
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
-/// A refusal counts as a problem once it has lasted so long: a lock of a backup also causes one.
+/// A refusal is reported only after it has lasted this long, because a backup lock also causes one.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
-/// mysqld hashes each password once in its life; more users than this do so when they come.
+/// The most users that get a warm-up login. mysqld hashes the others' passwords at their first real login.
 const INTRODUCED_MAX: usize = 100;
 const TABLES: &str = "CHECKSUM TABLE mysql.user, mysql.db, mysql.tables_priv, mysql.global_grants";
 
 type Checksums = Vec<(String, Option<u64>)>;
 
-/// Who the users are.
+/// The sources of the list of users.
 #[derive(Clone, Debug)]
 pub struct KnownUsers {
-    /// What coordinators say.
+    /// The routing snapshots from the coordinators, which contain their users.
     pub snapshots: watch::Receiver<Arc<RoutingSnapshot>>,
-    /// Those in the users file of this host's router, if it has one.
+    /// The users in the users file of this host's router, if it has one.
     pub own: Vec<Arc<User>>,
 }
 
@@ -52,15 +52,15 @@ pub(super) struct Users {
     snapshots: watch::Receiver<Arc<RoutingSnapshot>>,
     own: Vec<Arc<User>>,
     replica_set: ReplicaSetName,
-    /// `None`: nothing was heard yet.
+    /// The accounts that should exist. `None` until a coordinator has answered.
     wanted: Option<Vec<Account>>,
-    /// The life in which all was as wanted, and what the tables of accounts held then.
+    /// The mysqld incarnation in which the accounts were last correct, and the account tables' checksums then.
     settled: Option<(Incarnation, Option<Checksums>)>,
     passwords: BTreeMap<String, String>,
     asking: JoinSet<Option<Checksums>>,
     asked: Instant,
     refused_since: Option<Instant>,
-    /// For `vtctl doctor`. Empty: there is none.
+    /// The current problem with the accounts, for `vtctl doctor`. Empty if there is none.
     pub(super) problem: watch::Sender<String>,
 }
 
@@ -81,7 +81,7 @@ impl Users {
         }
     }
 
-    /// Waits for nothing: what somebody else has changed is known at a later look.
+    /// Returns the accounts' state without waiting. Changes by others are detected in the background.
     pub(super) fn look(
         &mut self,
         life: Incarnation,
@@ -124,7 +124,7 @@ impl Users {
         }
     }
 
-    /// Makes them as they shall be, as far as there is time.
+    /// Updates the accounts to match the wanted ones, as far as the time budget allows.
     pub(super) async fn settle(
         &mut self,
         life: Incarnation,
@@ -133,7 +133,7 @@ impl Users {
         pool: &mut AdminPool,
     ) -> Result<(), String> {
         if self.try_settle(socket, credentials, pool).await? == Left::Nothing {
-            // A question that is under way may have been answered before.
+            // Discard a running check, whose result may predate these changes.
             self.asking.abort_all();
             self.asking = JoinSet::new();
             self.settled = Some((life, None));
@@ -172,7 +172,7 @@ impl Users {
                 self.refused_since = None;
                 self.problem.send_replace(String::new());
             }
-            // Without the statement, because the console's first page is public.
+            // Omit the statement, because the console's first page is public.
             Err(AccountsError::Refused {
                 users,
                 error: AdminError::Refused { code, message, .. },
@@ -191,7 +191,7 @@ impl Users {
         }
     }
 
-    /// When a primary moves all routers log in at once, and writers wait for that.
+    /// Warms mysqld's password cache. After a change of primary all routers log in at once while writers wait.
     fn introduce(&self, socket: &Path, credentials: &Credentials) {
         let secret = credentials.app.expose();
         let users = self.wanted.iter().flatten().take(INTRODUCED_MAX);

@@ -28,22 +28,22 @@ use crate::{
 #[cfg(test)]
 mod tests;
 
-/// A row waits for its acknowledgements as long as the epoch lasts; each new try would be one more waiting commit.
+/// Long enough to wait for acknowledgements until the epoch ends. A retry would only add another waiting commit.
 const ACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(3_600);
-/// An account statement holds the lock that every login needs, and a crowded server lets nobody in.
+/// The login timeout. An account statement or a server at its connection limit can delay logins.
 const LOGIN_LIMIT: Duration = Duration::from_secs(5);
-/// DDL on a large table takes its time; what takes longer belongs to online schema change.
+/// The timeout of a DDL statement. Anything slower should be an online schema change.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(3_600);
-/// How long a schema change waits for a table in use. Every other statement on the table waits behind it, so that one forgotten transaction
-/// would stop them all.
+/// How long a schema change waits for a metadata lock. All other statements on the table queue behind it, so one
+/// forgotten transaction would block them all.
 const LOCK_WAIT_S: &str = "10";
-/// Stands in the binary log and changes nothing: what waits may be the tables themselves, and then no row can be written.
+/// A statement that is binary-logged but changes nothing. It needs no table, whose creation may itself be waiting.
 const EMPTY_COMMIT: &str = "DROP TABLE IF EXISTS `sys`.`vitrail_nothing`";
-/// As much of an error as is kept in the table.
+/// The maximum length of an error message that is stored in the table.
 const ERROR_LENGTH_MAX: usize = 1_000;
 
 impl Host {
-    /// The work as a future that owns all it needs.
+    /// Returns the work as a future that borrows nothing from the host.
     pub(super) fn work(
         &self,
         work: Work,
@@ -73,7 +73,7 @@ async fn carry_out(
             epoch, incarnation, ..
         } => {
             let row = epoch_row(*epoch, alias, *incarnation);
-            // Writers wait for the first row, and the tables are there in every epoch but the first.
+            // Try the insert first: writers wait for this row, and the tables exist in every epoch but the first.
             match conn.execute_within(&row, ACKNOWLEDGED_LIMIT).await {
                 Err(error) if is_without_table(&error) => {
                     make_internal_tables(&mut conn).await?;
@@ -99,7 +99,7 @@ async fn carry_out(
     }
 }
 
-/// Always a row of its own: it never waits for the lock of one that a life before left waiting.
+/// Always inserts a new row, so it never waits for a row lock that an earlier incarnation left behind.
 fn epoch_row(epoch: Epoch, alias: &TabletAlias, incarnation: Incarnation) -> String {
     format!(
         "INSERT INTO `{INTERNAL_SCHEMA}`.epochs (epoch, tablet, incarnation, opened_at) \
@@ -122,7 +122,7 @@ fn is_without_table(error: &AdminError) -> bool {
     matches!(error.code(), Some(1049 | 1146))
 }
 
-/// The agent's own tables, replicated like the data: a new primary knows what was done before it.
+/// Creates the agent's own tables. They are replicated, so that a new primary knows what its predecessor did.
 async fn make_internal_tables(conn: &mut AdminConn) -> Result<(), AdminError> {
     if has_internal_tables(conn).await? {
         return Ok(());
@@ -145,14 +145,14 @@ async fn make_internal_tables(conn: &mut AdminConn) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// The start is recorded first and the end after: a crash in between leaves a start without an end, which is never repeated.
+/// Records the start, runs the change, and records the end. A change that a crash interrupts is never repeated.
 async fn change_schema(
     conn: &mut AdminConn,
     (socket, app): (&Path, &Secret),
     task: &SchemaTask,
 ) -> Result<(), AdminError> {
     make_internal_tables(conn).await?;
-    // Before the start is recorded: where it cannot log in, the change is tried again.
+    // Log in before recording the start, so that the change is retried if the login fails.
     let mut user = AdminConn::connect_as(socket, (APP_USER, app.expose()), LOGIN_LIMIT).await?;
     let schema = quoted(&task.schema);
     let start = format!(
@@ -165,14 +165,14 @@ async fn change_schema(
         Err(refused) => Some(refused.to_string()),
         Ok(()) => match run_statements(conn, &mut user, task).await {
             Ok(()) => None,
-            // mysqld refused a statement. Where the connection broke, nobody knows: the record stays as it is.
+            // mysqld refused a statement. If the connection broke instead, the outcome is unknown and the record stays.
             Err(error) if error.code().is_some() && !error.ends_connection() => {
                 Some(error.to_string())
             }
             Err(error) => return Err(error),
         },
     };
-    // Whoever keeps the table of changes lets go of it in the end.
+    // Restore the default lock timeout: any lock on the `schema_changes` table is released eventually.
     wait_for_locks(conn, "DEFAULT").await?;
     let (state, error) = match failure {
         None => ("done", "NULL".to_owned()),
@@ -194,8 +194,8 @@ async fn wait_for_locks(conn: &mut AdminConn, seconds: &str) -> Result<(), Admin
     conn.execute_within(&set, ACKNOWLEDGED_LIMIT).await
 }
 
-/// With the rights of the routers' account, so that what is created runs with no more than these later on. Only what was created with
-/// others cannot be dropped by it.
+/// Runs the statements with the routers' account, so that created objects later run with only its privileges. DROP uses
+/// the agent's account, because the routers' cannot drop objects with a more privileged definer.
 async fn run_statements(
     admin: &mut AdminConn,
     user: &mut AdminConn,

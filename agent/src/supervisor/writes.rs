@@ -27,32 +27,32 @@ use crate::{
     replication::quoted,
 };
 
-/// Between the end of one write and the next.
+/// The pause between the end of one write and the start of the next.
 const PERIOD: Duration = Duration::from_millis(500);
-/// A row takes milliseconds; one that needs longer is told. One that failed is tried again before it is: a connection may be lost.
+/// A write that takes longer is reported. A failed one is retried first, in case only the connection was lost.
 const DEADLINE: Duration = Duration::from_millis(1_000);
-/// One that waits for acknowledgements waits as long as the epoch lasts.
+/// The timeout of a write, long enough to wait for acknowledgements until the epoch ends.
 const HANGING_LIMIT: Duration = Duration::from_secs(3_600);
-/// The table is not there yet: made by the first write of a cluster, or of one that was begun by an older version.
+/// The errors for a missing table. The first write creates it, also in a cluster from an older version.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 
-/// The end of a long wait for a lock: it was not refused, it hung.
+/// MySQL's ER_LOCK_WAIT_TIMEOUT. It counts as a write that hung, not as one that was refused.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-/// The life of mysqld that is open for writes; none while none is.
+/// The incarnation of mysqld that accepts writes, or `None`.
 pub(super) type Open = Option<u64>;
 
-/// What has become of the writes.
+/// The results of the heartbeat writes so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     life: Open,
     begun: Option<Instant>,
     last_good: Option<Instant>,
-    /// When the first of the failed writes began, and what the last of them said.
+    /// When the first of the failed writes began, and the cause and message of the last one.
     failed: Option<(Instant, WriteCause, String)>,
 }
 
-/// What else is known of the server, to tell why a write hangs.
+/// Other facts about the server that can explain why a write hangs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HangEvidence {
     pub(super) commit_waits_for_acknowledgement: bool,
@@ -86,7 +86,7 @@ impl Progress {
         };
     }
 
-    /// What it means now.
+    /// The current result of the write probe.
     pub(super) fn probe(&self, around: HangEvidence) -> WriteProbe {
         let hangs = self.begun.filter(|begun| begun.elapsed() > DEADLINE);
         let failure = match (hangs, &self.failed) {
@@ -110,7 +110,7 @@ impl Progress {
 }
 
 impl HangEvidence {
-    /// A commit waits for acknowledgements only after it is in the binary log: where one does, the disk has taken it.
+    /// A commit waits for acknowledgements only once it is in the binary log, so then the disk is not the cause.
     fn cause(self) -> (WriteCause, &'static str) {
         if self.commit_waits_for_acknowledgement {
             (
@@ -125,16 +125,16 @@ impl HangEvidence {
     }
 }
 
-/// Who writes, and where.
+/// The connection and identity for the heartbeat write.
 pub(super) struct Writer {
     pub(super) socket: PathBuf,
     pub(super) password: Secret,
     pub(super) alias: TabletAlias,
-    /// Logged in already: where an account statement waits for an acknowledgement no login succeeds.
+    /// Kept logged in, because no login succeeds while an account statement waits for an acknowledgement.
     pub(super) conn: Option<AdminConn>,
 }
 
-/// Starts writing whenever a life of mysqld is open; ends with `cancel`.
+/// Starts the task that writes whenever mysqld is an open primary. It ends when `cancel` fires.
 pub(super) fn watch_writes(
     mut writer: Writer,
     mut open: watch::Receiver<Open>,
@@ -185,7 +185,7 @@ impl Writer {
         outcome
     }
 
-    /// Whoever locks the table, or everything, for longer than the deadline is told apart from a disk: by an error.
+    /// Connects with 1 s lock timeouts, so that a table or global lock gives an error and a stalled disk does not.
     async fn log_in(&self) -> Result<AdminConn, AdminError> {
         let mut conn = AdminConn::connect(&self.socket, self.password.expose()).await?;
         conn.execute("SET SESSION lock_wait_timeout = 1, SESSION innodb_lock_wait_timeout = 1")
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hanging_write_is_told_by_what_it_waits_for() {
+    fn a_hanging_write_is_attributed_to_acknowledgements_or_disk_space() {
         let mut progress = Progress::default();
         progress.begin(Some(1));
         assert_eq!(cause(&progress, around(true, true)), None, "not late yet");
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_waited_for_a_lock_in_vain_hung() {
+    fn a_lock_wait_timeout_counts_as_a_hang_and_not_as_a_refusal() {
         for (code, expected) in [(1205, WriteCause::Unknown), (1114, WriteCause::Refused)] {
             let mut progress = Progress::default();
             progress.begin(Some(1));
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_count_from_the_first_and_end_with_a_success_or_a_new_life() {
+    fn write_failures_are_timed_from_the_first_and_reset_by_a_success_or_a_restart() {
         let refused = || AdminError::Refused {
             what: "a row".to_owned(),
             code: 1114,

@@ -5,7 +5,7 @@ use anyhow::ensure;
 
 use crate::mysqld::safe_settings::{SAME_EVERYWHERE, corrections};
 
-/// They decide what mysqld makes of the archive: which words a FULLTEXT index gets, how a table is stored, whether DDL is accepted.
+/// Options that affect the replay of the archive: FULLTEXT words, table storage, and which DDL is accepted.
 const SHARED: &[&str] = &[
     "default_time_zone",
     "innodb_ft_user_stopword_table",
@@ -18,7 +18,7 @@ const SHARED: &[&str] = &[
     "replica_type_conversions",
     "slave_type_conversions",
 ];
-/// The group for the temporary mysqld alone. The tablet's mysqld ignores it.
+/// The option group that only the temporary mysqld reads. The tablet's mysqld ignores it.
 const OWN_GROUP: &str = "vitrail-restore";
 const OWN: [&str; 3] = [
     "innodb_buffer_pool_size",
@@ -26,7 +26,7 @@ const OWN: [&str; 3] = [
     "replica_parallel_workers",
 ];
 
-/// `series` is as in `8.4`: mysqld also reads the group `[mysqld-8.4]`.
+/// Extracts the options from an include file. `series` is, say, `8.4`: mysqld also reads the group `[mysqld-8.4]`.
 pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>> {
     let (mut group, mut options) = (String::new(), Vec::new());
     for line in text.lines() {
@@ -56,7 +56,7 @@ pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>
                 "[{OWN_GROUP}] cannot set {key}: it accepts only {}",
                 OWN.join(", ")
             );
-            // A mysqld that does not start would count as a damaged backup.
+            // Validate the value here, because a mysqld that fails to start would be taken for a damaged backup.
             let number = value.trim_start_matches('=');
             let number = number
                 .strip_suffix(['K', 'M', 'G', 'k', 'm', 'g'])
@@ -70,7 +70,7 @@ pub(super) fn of_include(text: &str, series: &str) -> anyhow::Result<Vec<String>
             && (SHARED.contains(&name) || SAME_EVERYWHERE.contains(&name))
             && corrections(line).is_empty()
         {
-            // Not every release knows all of them.
+            // `loose`, because not every MySQL release knows all of these options.
             options.push(format!("--loose-{key}{value}"));
         }
     }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_computes_values_as_the_tablet_does() {
+    fn a_restore_takes_the_tablets_time_zone_and_week_format() {
         let text = "[mysqld]\ndefault-time-zone='+01:00'\ndefault_week_format=3\nslave_type_conversions=ALL_LOSSY\n";
         assert_eq!(
             of_include(text, "8.4").unwrap(),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_can_be_given_memory_but_no_other_place() {
+    fn the_restore_group_may_set_memory_but_not_paths() {
         let own = "[vitrail-restore]\ninnodb-buffer-pool-size = 8G\n";
         assert_eq!(
             of_include(own, "8.4").unwrap(),

@@ -11,7 +11,7 @@ use super::work::Work;
 use crate::tasks::frames;
 
 const PART_BYTES: usize = 1 << 20;
-/// The store has answered, and cannot give the transactions.
+/// Permanent errors: the store has answered, but cannot supply the transactions.
 const LASTING: [&str; 3] = ["restore.unreachable", "store.missing", "store.damaged"];
 
 pub(super) async fn serve(work: &Work, order: &Replay, line: UnixStream) -> io::Result<()> {

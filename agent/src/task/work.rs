@@ -26,11 +26,11 @@ use crate::{
     },
 };
 
-/// As much of an error as goes into a record.
+/// The maximum length of an error message that is stored in a record.
 const MESSAGE_LENGTH_MAX: usize = 1_000;
 const RETRY: Duration = Duration::from_secs(2);
 
-/// One task and its host.
+/// One task, with the configuration of its host.
 pub(super) struct Work {
     pub cluster_id: String,
     pub tasks: Tasks,
@@ -154,7 +154,7 @@ impl Work {
             self.open().await?;
         }
         let reign = self.reign()?;
-        // With the tablet's own account, so that a primary that locks the tablet out ends this connection too.
+        // Use the tablet's own account, so that a primary that locks the tablet out also kills this connection.
         let user = replication_user(
             &self.tablet.alias,
             &Endpoint {
@@ -180,7 +180,7 @@ impl Work {
         })
     }
 
-    /// The last report of the job.
+    /// Runs the job and returns its final report.
     pub(super) async fn job(&self, job: &Job) -> JobReport {
         let mut report = JobReport::begun(job.id.clone());
         if let Err(error) = self.carry_out(job, &mut report).await {

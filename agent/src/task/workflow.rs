@@ -15,7 +15,7 @@ use crate::{
     tasks::{frames, workflows::own_server},
 };
 
-/// Returns when the agent closes its socket.
+/// Runs the workflow, and returns when the agent closes its socket.
 pub(super) async fn serve(config: Config, mut socket: UnixStream) -> anyhow::Result<()> {
     let (mut reading, mut writing) = socket.split();
     let (inputs, received) = watch::channel::<WorkflowInput>(frames::receive(&mut reading).await?);
@@ -43,7 +43,7 @@ pub(super) async fn serve(config: Config, mut socket: UnixStream) -> anyhow::Res
     Ok(())
 }
 
-/// With the accounts that routers use, because the agent's own works only on its host.
+/// Connects to other tablets with the routers' accounts, because the agent's own works only on its host.
 fn peer(config: &Config) -> anyhow::Result<Peer> {
     let account = |user: &str, password: &Secret| Account {
         user: user.to_owned(),

@@ -21,16 +21,16 @@ use vt_proto::{
 
 use super::{PERIOD, frames};
 
-/// A child answers at once, unless its host has no processor time for it.
+/// The timeout for a child's answer, which is immediate unless the host is short of CPU time.
 const ANSWER_LIMIT: Duration = Duration::from_secs(300);
-/// A job that shows no progress for so long is given up. One ALTER TABLE in the log may take hours.
+/// A job without progress for this long is abandoned. Replaying one ALTER TABLE may take hours.
 const STANDSTILL_LIMIT: Duration = Duration::from_secs(12 * 3_600);
-/// An archiver that has diverged reports it so long, for the alarm to be seen. The next one goes on after the break.
+/// How long a diverged archiver reports that, so that the alert is seen. Its successor continues after the gap.
 const DIVERGED_PAUSE: Duration = Duration::from_secs(120);
 const EXIT_LIMIT: Duration = Duration::from_millis(500);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// What every child is started with.
+/// The settings with which every child process is started.
 #[derive(Clone)]
 pub(super) struct Launcher {
     pub config_path: PathBuf,
@@ -39,13 +39,13 @@ pub(super) struct Launcher {
 }
 
 struct Process {
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     child: Option<Child>,
     line: UnixStream,
     order: wire::TaskOrder,
 }
 
-/// A child stops its work as soon as its socket closes. An archiver then stores the write probes that wait, and is killed after that.
+/// A child stops when its socket closes. An archiver gets a moment to store pending write probes, and is then killed.
 impl Drop for Process {
     fn drop(&mut self) {
         let runtime = tokio::runtime::Handle::try_current();
@@ -69,7 +69,7 @@ pub(super) fn spawn_as(
 ) -> anyhow::Result<(Child, UnixStream)> {
     let (ours, theirs) = net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
-    // The program of this process, also where an upgrade has replaced its file.
+    // Run this process's own binary, even if an upgrade has replaced the file.
     let child = Command::new("/proc/self/exe")
         .arg0("vt-agent")
         .args([command, "--config"])
@@ -77,7 +77,7 @@ pub(super) fn spawn_as(
         .args(is_job.then_some("--background"))
         .env_remove("NOTIFY_SOCKET")
         .stdin(OwnedFd::from(theirs))
-        // Two archivers must not share a spool. A job needs a moment to release its donor.
+        // Kill an archiver, because two must not share a spool. A job needs a moment to release its donor.
         .kill_on_drop(!is_job)
         .spawn()
         .context("the task's process cannot be started")?;

@@ -5,7 +5,7 @@ use std::io;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Far above the GTID sets and table names that a message holds.
+/// The maximum message length, far above the size of the GTID sets and table names in a message.
 const LENGTH_MAX: u64 = 32 << 20;
 
 pub async fn send(line: &mut (impl AsyncWrite + Unpin), message: &impl Message) -> io::Result<()> {

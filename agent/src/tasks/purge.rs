@@ -15,7 +15,7 @@ use crate::{
 };
 
 const PERIOD: Duration = Duration::from_secs(10);
-/// Removing a file of 1 GiB takes seconds on some file systems.
+/// The timeout of a purge. Removing a 1 GiB file takes seconds on some file systems.
 const PURGE_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
@@ -23,12 +23,12 @@ pub(super) struct Purger {
     pub layout: Layout,
     pub password: Secret,
     pub include: Option<PathBuf>,
-    /// What the store has; None while there is no archive.
+    /// The GTIDs that are archived in the store, or `None` while there is no archive.
     pub archived: watch::Sender<Option<GtidSet>>,
 }
 
 impl Purger {
-    /// Says whether the disk is short of space.
+    /// Purges periodically, and reports through `says` whether the disk is short of space.
     pub(super) async fn run(self, says: watch::Sender<bool>) {
         let mut orders = self.archived.subscribe();
         while orders.wait_for(Option::is_some).await.is_ok() {
@@ -37,7 +37,7 @@ impl Purger {
                 match self.round(archived.as_ref(), &says).await {
                     Ok(()) if archived.is_none() => break,
                     Ok(()) => {}
-                    // mysqld may be down, or a copy may hold its backup lock.
+                    // mysqld may be down, or a clone may hold its backup lock.
                     Err(error) => {
                         tracing::debug!(%error, "cannot purge binary logs now; will retry")
                     }
@@ -48,7 +48,7 @@ impl Purger {
         }
     }
 
-    /// Without an archive it hands purging back to mysqld.
+    /// Purges once. Without an archive, it turns mysqld's own expiry back on.
     async fn round(
         &self,
         archived: Option<&GtidSet>,
@@ -78,7 +78,7 @@ impl Purger {
                 disk.blocks() * disk.fragment_size(),
             );
             says.send_replace(is_short);
-            // The two newest files stay: a tail that has to be cut may lie in them.
+            // Keep the two newest files, which may contain a tail that has to be truncated.
             let [_, next, _, ..] = &names[number..] else {
                 break;
             };
@@ -107,7 +107,7 @@ impl Purger {
     }
 }
 
-/// Every transaction before a file, which its second event names.
+/// Returns the GTIDs of all transactions before a binary log file, from its Previous_gtids event.
 async fn previous_gtids(conn: &mut AdminConn, file: &str) -> anyhow::Result<GtidSet> {
     let event = conn
         .row(&format!(

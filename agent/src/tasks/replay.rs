@@ -12,7 +12,7 @@ use vt_wire::binlog::EventHeader;
 use super::{child, frames};
 use crate::uplink::desired::Arrival;
 
-/// The child tries a store that is away again for two minutes.
+/// The timeout for one part. The child retries an unreachable store for two minutes.
 const PART_TIME_MAX: Duration = Duration::from_secs(180);
 
 fn passing(error: impl ToString) -> ReplayError {
@@ -22,14 +22,14 @@ fn passing(error: impl ToString) -> ReplayError {
     }
 }
 
-/// The way to the store.
+/// What is needed to start a child process that reads the archive.
 #[derive(Clone)]
 pub struct Archives {
     pub config_path: PathBuf,
     pub orders: watch::Receiver<Option<Arrival>>,
 }
 
-/// Events on their way. The child ends when this is dropped.
+/// A stream of archived events from a child process, which ends when this is dropped.
 struct Replay {
     _child: Child,
     line: UnixStream,

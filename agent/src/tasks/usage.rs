@@ -10,7 +10,7 @@ use vt_workflow::Meter;
 use crate::uplink::report::TaskLine;
 
 const PERIOD: Duration = Duration::from_secs(5);
-/// Every report carries them.
+/// The most shards that are reported, because every report contains them.
 const SHARDS_MAX: usize = 1_024;
 
 pub(super) async fn measure(server: Server, line: TaskLine) {

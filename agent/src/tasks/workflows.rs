@@ -49,7 +49,7 @@ pub struct Workflows {
     pub routing: watch::Receiver<Arc<RoutingSnapshot>>,
 }
 
-/// Dropping it kills the child.
+/// A running workflow process. Dropping it kills the child.
 struct Running {
     inputs: watch::Sender<WorkflowInput>,
     _child: AbortOnDropHandle<()>,
@@ -71,7 +71,7 @@ impl Workflows {
             tokio::select! {
                 Ok(()) = orders.changed() => {
                     let new = orders.borrow_and_update().as_ref().map(|it| it.desired.clone());
-                    // A deposed leader may still send older ones.
+                    // A deposed leader may still send older desired states.
                     let generation = |it: &Option<Desired>| it.as_ref().map(|it| it.generation);
                     if generation(&new) >= generation(&newest) {
                         newest = new;
@@ -140,8 +140,8 @@ impl Workflows {
     }
 }
 
-/// A mysqld that is slow to answer is still the primary, until the coordinator withdraws its orders. Ending the workflows
-/// would make a comparison or the copy of a move begin again.
+/// Whether mysqld is running but did not answer. It stays primary until the coordinator withdraws its orders: stopping
+/// the workflows would restart a comparison or a move's copy from the beginning.
 fn has_missed_probe(report: &Report) -> bool {
     let is_down = matches!(
         report.mysqld,
@@ -215,7 +215,7 @@ async fn follow_child(
     }
 }
 
-/// Returns whether the coordinator may be waiting for this report.
+/// Stores a workflow's new report, and returns whether the coordinator may be waiting for it.
 fn replace(all: &mut WorkflowReports, new: WorkflowReport) -> bool {
     let essence = |it: &WorkflowReport| {
         (

@@ -2,14 +2,14 @@
 
 use vt_proto::{convert::ConvertError, desired::Desired, wire};
 
-/// A desired state and who sent it.
+/// A desired state, with the id of the cluster that sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Arrival {
     pub cluster_id: String,
     pub desired: Desired,
 }
 
-/// Reads a message of the coordinator; one without a desired state is only a sign of life.
+/// Decodes a coordinator's message. One without a desired state is only a keepalive.
 pub fn read(message: wire::CoordinatorMessage) -> Result<Option<Arrival>, ConvertError> {
     let Some(desired) = message.desired else {
         return Ok(None);

@@ -14,30 +14,30 @@ use tonic::{
 use vt_proto::topology::Endpoint;
 use vt_tls::{dial::connect_live, live::Live};
 
-/// The metadata key under which a member that is not the leader names it.
+/// The gRPC metadata key in which a non-leader gives the leader's address.
 pub const LEADER_KEY: &str = "vitrail-leader";
-/// A member that does not take a connection so soon is asked later.
+/// A member that does not accept a connection within this time is retried later.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// An answer to the opening of a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The first pause after a whole round in vain, and the longest.
+/// The first and the longest pause after all members have been tried without success.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Whom to ask next, and when.
+/// Decides which coordinator to try next, and when.
 #[derive(Debug)]
 pub struct LeaderSearch {
-    /// Those of the configuration, and leaders that were named since: a member may have been replaced by one at another address.
+    /// The configured members, plus leaders learned from redirects: a member may have been replaced at another address.
     members: Vec<Endpoint>,
     next: usize,
-    /// Named by a member; asked before the others, once.
+    /// The leader that a member redirected to. It is tried once, before the others.
     hint: Option<Endpoint>,
     /// Attempts since the last success.
     failures: u32,
 }
 
 impl LeaderSearch {
-    /// Starts at a member of the caller's choice, so that not everybody begins with the first.
+    /// Starts at the member with index `start`, so that callers need not all begin with the first.
     pub fn new(members: Vec<Endpoint>, start: usize) -> Self {
         assert!(!members.is_empty(), "the configuration names coordinators");
         let next = start % members.len();
@@ -49,7 +49,7 @@ impl LeaderSearch {
         }
     }
 
-    /// The member to ask now, after the pause that is due.
+    /// Returns the next member to try, after sleeping if a pause is due.
     pub async fn next(&mut self) -> Endpoint {
         if let Some(hint) = self.hint.take() {
             return hint;
@@ -62,7 +62,7 @@ impl LeaderSearch {
         member
     }
 
-    /// Between rounds, not between members: one of them is the leader most of the time.
+    /// The backoff after a full round. There is none between members, because one of them is usually the leader.
     fn pause(&self) -> Option<Duration> {
         let members = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         let rounds = self.failures / members;
@@ -74,16 +74,16 @@ impl LeaderSearch {
         Some(doubled.min(PAUSE_MAX).mul_f64(jitter))
     }
 
-    /// The member answered as leader.
+    /// Records that this member answered as the leader.
     pub fn succeeded(&mut self, member: &Endpoint) {
         self.failures = 0;
-        // When its line breaks, it is the first to be asked again: most breaks are short.
+        // If its connection breaks, try this member first again, because most interruptions are short.
         if let Some(index) = self.members.iter().position(|other| other == member) {
             self.next = index;
         }
     }
 
-    /// The member did not answer, or is not the leader; then it may name it.
+    /// Records that a member did not answer or is not the leader. In that case `status` may name the leader.
     pub fn failed(&mut self, status: Option<&Status>) {
         self.failures = self.failures.saturating_add(1);
         let Some(named) = status.and_then(named_leader) else {
@@ -93,7 +93,7 @@ impl LeaderSearch {
         if index.is_none() && self.members.len() < MEMBERS_MAX {
             self.members.push(named.clone());
         }
-        // Two members that name each other must not keep us running in a circle without a pause.
+        // Two members that redirect to each other must not cause a busy loop.
         if self.failures <= HINTS_MAX {
             self.hint = Some(named);
         } else {
@@ -102,9 +102,9 @@ impl LeaderSearch {
     }
 }
 
-/// More than a group has, with those that they have replaced.
+/// The most members remembered: more than a group has, including replaced ones.
 const MEMBERS_MAX: usize = 32;
-/// Hints followed at once before pauses apply.
+/// How many redirects are followed immediately before the backoff applies.
 const HINTS_MAX: u32 = 3;
 
 fn named_leader(status: &Status) -> Option<Endpoint> {
@@ -122,8 +122,8 @@ pub async fn open<T>(
     response.map(Response::into_inner)
 }
 
-/// Opens a channel to a member: with the agent's certificate, or in plaintext where it has none. One that is gone without a word
-/// is noticed after twice `keepalive`: a ping, and no answer.
+/// Opens a channel to a member, with the agent's certificate or, without one, in plaintext. A member that disappears
+/// silently is noticed after twice `keepalive`: the ping interval plus its timeout.
 pub async fn dial(
     member: &Endpoint,
     tls: Option<&Live>,
@@ -148,10 +148,9 @@ pub async fn dial(
     connected.map_err(|error| unavailable(error.what))
 }
 
-/// Members that do not trust this agent, or that it does not trust, and what was told of them: once for each reason, since
-/// they are tried again and again.
+/// The last TLS trust error logged for each member, so that constant retries log each reason only once.
 static TOLD: Mutex<BTreeMap<(String, u16), String>> = Mutex::new(BTreeMap::new());
-/// A configuration names a handful of members.
+/// The size limit of `TOLD`. A configuration names only a handful of members.
 const TOLD_MAX: usize = 64;
 
 fn tell(member: &Endpoint, distrust: Option<&str>) {
@@ -187,9 +186,9 @@ mod tests {
         status
     }
 
-    /// It came into the group after the configuration was written.
+    /// The leader joined the group after the agent's configuration was written.
     #[tokio::test]
-    async fn a_leader_that_nobody_configured_is_found_again() {
+    async fn a_leader_missing_from_the_configuration_is_remembered_after_a_redirect() {
         let mut search = LeaderSearch::new(vec![member(1), member(2)], 0);
         for _ in 0..10 {
             search.next().await;
@@ -203,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hint_is_followed_and_pauses_grow() {
+    async fn a_redirect_is_followed_and_the_backoff_grows() {
         let mut search = LeaderSearch::new(vec![member(1), member(2), member(3)], 1);
         assert_eq!(search.next().await, member(2));
         search.failed(Some(&not_leader("127.0.0.1:3")));

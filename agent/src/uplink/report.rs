@@ -28,29 +28,29 @@ use super::{
     routing::MESSAGE_LENGTH_MAX,
 };
 
-/// Reports go out at least so often; the coordinator calls an agent silent after some of them are missing.
+/// The longest interval between reports. The coordinator marks an agent as silent after several are missing.
 const REPORT_PERIOD: Duration = Duration::from_millis(200);
-/// Two urgent reports are at least so far apart.
+/// The shortest interval between two urgent reports.
 const URGENT_SPACING: Duration = Duration::from_millis(5);
-/// Reports on their way into the stream: more than this means that nobody reads, and the line is given up.
+/// The most reports that may queue. More means that the leader is not reading, and the stream is closed.
 const OUTBOX_MAX: usize = 16;
-/// A leader that goes is missed by thousands of agents at one moment: they look for the next one within this time.
+/// Thousands of agents lose the leader at the same moment, so their reconnects are spread over this time.
 const SPREAD: Duration = Duration::from_millis(150);
-/// Not so soon as the leader counts this agent as silent: where a network lets nothing but new connections pass, writes do not pass
-/// either, and the leader has to see that.
+/// Longer than the leader takes to mark this agent as silent. If a network passes only new connections, writes fail
+/// too, and a quick reconnect would hide that from the leader.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 type Outbox = mpsc::Sender<AgentMessage>;
 
-/// A report on its way out.
+/// A report that is waiting to be sent.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     pub report: Report,
-    /// Somebody waits for every detail of it.
+    /// Whether a change is in progress, so that every detail of the report is urgent.
     pub hot: bool,
 }
 
-/// Tasks travel with desired states and reports, and pass the supervisor by.
+/// The channels for tasks, which travel in desired states and reports but bypass the supervisor.
 #[derive(Clone, Default)]
 pub struct TaskLine {
     pub orders: watch::Sender<Option<Arrival>>,
@@ -59,12 +59,12 @@ pub struct TaskLine {
     /// The server has the tables and privileges for atomic commits.
     pub commits_atomically: watch::Sender<bool>,
     pub row_check: watch::Sender<vt_proto::wire::RowCheck>,
-    /// A report on a workflow must not wait for its turn.
+    /// Signals that a workflow report must be sent at once.
     pub urgent: Arc<Notify>,
 }
 
 impl TaskLine {
-    /// Only the first few: reports are frequent.
+    /// The tables that differ from the primary's. Only the first few are listed, because reports are frequent.
     fn differing_tables(&self) -> Vec<String> {
         let check = self.row_check.borrow();
         check
@@ -76,7 +76,7 @@ impl TaskLine {
     }
 }
 
-/// The line of one tablet.
+/// One tablet's connection to the coordinators.
 pub struct Uplink {
     pub shared: Connections,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
@@ -85,7 +85,7 @@ pub struct Uplink {
 }
 
 impl Uplink {
-    /// Keeps the line up until cancelled.
+    /// Keeps a stream to the leader open, reconnecting as needed, until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
         let mut search = LeaderSearch::new(self.shared.coordinators.clone(), 0);
         let connecting = async {
@@ -107,7 +107,7 @@ impl Uplink {
         cancel.run_until_cancelled(connecting).await;
     }
 
-    /// One stream, from its opening to its end.
+    /// Opens one stream to `member`, and runs it until it ends.
     async fn run_stream(
         &mut self,
         member: &Endpoint,
@@ -115,7 +115,7 @@ impl Uplink {
     ) -> Result<Infallible, Status> {
         let channel = dial(member, self.shared.tls.as_ref(), KEEPALIVE).await?;
         let (outbox, stream) = mpsc::channel(OUTBOX_MAX);
-        // The first report goes with the opening: the leader answers only to somebody it knows.
+        // Queue the first report before opening the stream, because the leader answers only an agent that it knows.
         let mut pace = Pace::default();
         self.send_due(&outbox, &mut pace)?;
         let mut client =
@@ -157,7 +157,7 @@ impl Uplink {
         }
     }
 
-    /// The supervisor hears first: a job may ask it for something that only this order allows.
+    /// Passes a desired state to the supervisor before the tasks: a job may ask for something only this state allows.
     fn hand_over(&self, arrival: Arrival) {
         learn(&self.shared.cluster_id, &arrival.cluster_id);
         let mut goal = arrival.clone();
@@ -173,7 +173,7 @@ impl Uplink {
         self.shared.tasks.orders.send_replace(Some(arrival));
     }
 
-    /// From beside the stream: a disk may hang, and reports go on.
+    /// Answers a request in a separate task, so that reports continue if the disk hangs.
     fn answer(&self, request: SessionQuestion, is_legacy: bool, outbox: &Outbox) {
         let answering = self.requests.clone().answer(request, Stream::Tablet);
         let (outbox, cluster_id) = (outbox.clone(), self.shared.cluster_id.borrow().clone());
@@ -230,7 +230,7 @@ impl Uplink {
 struct Pace {
     last: Option<Report>,
     sent_at: Option<Instant>,
-    /// An urgent one came too soon after the last.
+    /// Whether an urgent report is pending, because it came too soon after the previous one.
     waits: bool,
 }
 
@@ -264,8 +264,8 @@ impl Pace {
     }
 }
 
-/// Whether two reports differ in what somebody may wait for. Ages and free space do not matter, but that the source is no longer
-/// heard: a failover may wait for nothing else. Positions matter only when asked for.
+/// Whether two reports differ in something urgent. Ages and free space do not count, but losing contact with the source
+/// does, because a failover may be waiting for it. Positions count only with `with_positions`.
 fn differs(one: &Report, other: &Report, with_positions: bool) -> bool {
     let hears = |report: &Report| report.replication.as_ref().map(Replication::hears_source);
     let essence = |report: &Report| {
@@ -307,7 +307,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A report that was made while all was well.
+    /// A report of a healthy tablet, for tests.
     pub(crate) fn a_report() -> Report {
         let tablet = Tablet {
             alias: "zone1-100".parse().unwrap(),
@@ -345,7 +345,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_source_that_is_no_longer_heard_is_told_at_once_and_its_age_otherwise_is_not() {
+    fn losing_the_source_is_reported_at_once_but_a_changed_heartbeat_age_is_not() {
         let heard = |age_ms: u64, io: ThreadState| {
             let mut report = a_report();
             report.replication = Some(Replication {

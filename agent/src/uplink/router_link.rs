@@ -27,22 +27,22 @@ use super::{
     routing::MESSAGE_LENGTH_MAX,
 };
 
-/// Messages on their way into the stream: more than this means that nobody reads, and the line is given up.
+/// The most messages that may queue. More means that the leader is not reading, and the stream is closed.
 const OUTBOX_MAX: usize = 64;
-/// On a line of its own, a leader that is gone without a word is noticed after twice this.
+/// The ping interval of a dedicated connection. A leader that disappears silently is noticed after twice this.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// Until a stream that ended is opened again over the same connection.
+/// The pause before a closed stream is reopened on the same connection.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The leader ends the stream at a message of more than 4 MiB.
+/// The size limit of a request. The leader closes the stream if a message exceeds 4 MiB.
 const QUESTION_BYTES_MAX: usize = 3 << 20;
 /// Requests of this router that wait for an answer. A working leader refuses them long before.
 const WAITING_MAX: usize = 4_096;
 
-/// The line of one router.
+/// One router's stream to the leader for session requests.
 pub struct RouterLink {
     pub shared: Connections,
-    /// By what name others are told of this router.
+    /// The name by which other routers know this one.
     pub router: String,
     pub questions: Questions,
     pub requests: Arc<dyn RequestHandler>,
@@ -58,7 +58,7 @@ impl RouterLink {
         }
     }
 
-    /// A tablet has a connection to the leader already.
+    /// How to reach the leader: over the tablet's existing connection, or else by trying the coordinators.
     async fn run_beside(&mut self) {
         let mut channel = self.shared.leader.subscribe();
         while let Ok(found) = channel.wait_for(Option::is_some).await.map(|it| it.clone()) {
@@ -118,7 +118,7 @@ impl RouterLink {
                             pending.answered(answers);
                             Ok(())
                         }
-                        // Of a newer coordinator.
+                        // Ignore an unknown message from a newer coordinator.
                         None => Ok(()),
                     },
                     Ok(None) => Err(Status::unavailable("the coordinator ended the stream")),
@@ -153,7 +153,7 @@ impl RouterLink {
     }
 }
 
-/// None if it is refused: the stream, which all sessions share, would break.
+/// Refuses an oversized request and returns `None`, because it would break the stream that all sessions share.
 fn refuse_if_too_large(question: Question) -> Option<Question> {
     let bytes = question.question.encoded_len();
     if bytes <= QUESTION_BYTES_MAX {
@@ -162,7 +162,7 @@ fn refuse_if_too_large(question: Question) -> Option<Question> {
     let refused = Some(format!(
         "the request to the coordinator has {bytes} bytes, but the limit is {QUESTION_BYTES_MAX} (3 MiB)"
     ));
-    // The session may have given up.
+    // The session may no longer be waiting.
     let _ = question.answers.send(SessionAnswers {
         refused,
         ..SessionAnswers::default()
@@ -187,7 +187,7 @@ impl PendingRequests {
 
     fn answered(&mut self, answers: SessionAnswers) {
         if let Some(waiter) = self.0.take(answers.id) {
-            // Who asked may have given up.
+            // The requester may no longer be waiting.
             let _ = waiter.send(answers);
         }
     }
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_hears_when_nobody_can_be_asked() {
+    async fn a_session_request_fails_without_a_leader_or_a_timely_answer() {
         let (elsewhere, mut line) = asking();
         let ask = || elsewhere.ask(SessionQuestion::default());
         assert_eq!(ask().await, Err(Unasked::NoLeader));

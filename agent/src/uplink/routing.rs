@@ -32,32 +32,32 @@ use crate::guard::write_durably;
 
 /// The snapshot's name in the agent's data directory.
 pub const SNAPSHOT_FILE: &str = "routing-snapshot";
-/// A file that is longer is not one of ours.
+/// The size limit of the snapshot file. A larger file cannot be one of ours.
 const SNAPSHOT_LENGTH_MAX: u64 = 256 << 20;
-/// The copy on disk is for a start without coordinators: it may be a little old.
+/// How often the snapshot is saved. The file is only for a start without coordinators, so it may be slightly stale.
 const SAVE_PERIOD: Duration = Duration::from_secs(1);
-/// Health alone changes often and is soon out of date: it may be older.
+/// How often the snapshot is saved if only health data changed, which changes often and soon goes stale.
 const SAVE_PERIOD_HEALTH: Duration = Duration::from_secs(30);
-/// A watch that has lasted so long is one, also when there was nothing new; one that ends sooner is a failed attempt.
+/// A watch that lasts this long counts as successful even without updates. A shorter one is a failed attempt.
 const SETTLED: Duration = Duration::from_secs(1);
-/// A member that is cut off is noticed sooner than a primary is replaced: until then the router does not learn of the new one.
+/// Short enough to notice an unreachable coordinator before a failover ends, or the router would miss the new primary.
 const KEEPALIVE: Duration = Duration::from_millis(450);
 /// Largest message on the wire: a snapshot of all routes, or a schema change for each of many shards.
 pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
-/// Takes each new snapshot; the router's holder of the topology.
+/// The receiver of new routing snapshots, which is the router's copy of the topology.
 pub trait Publish: Send + 'static {
-    /// Takes it over.
+    /// Makes `snapshot` the current one.
     fn publish(&self, snapshot: Arc<RoutingSnapshot>);
 }
 
-/// The watch of one router.
+/// One router's subscription to routing updates.
 pub struct RoutingWatch<P> {
     pub shared: Connections,
     pub data_dir: PathBuf,
-    /// What an earlier life kept.
+    /// The latest known snapshot, initially the one that an earlier run saved.
     pub known: Option<Arc<RoutingSnapshot>>,
-    /// For the log of the coordinator: which router this is.
+    /// The router's name, for the coordinator's log.
     pub router: String,
     pub publish: P,
 }
@@ -89,7 +89,7 @@ impl<P: Publish> RoutingWatch<P> {
                 .send_if_modified(|is| std::mem::replace(is, false));
             tracing::debug!(member = %member.host, port = member.port, %ended, "the stream of routing updates ended");
             search.failed(Some(&ended));
-            // It may take long until there is another line, and this process may not live so long.
+            // Save now, because reconnecting may take long and this process may exit before then.
             saver.save().await;
         }
         saver.save().await;
@@ -142,7 +142,7 @@ impl<P: Publish> RoutingWatch<P> {
             Ok(update) => update.snapshot,
             Err(error) => {
                 if matches!(error, UpdateError::LeadsOnFromElsewhere(_)) {
-                    // The whole state is asked for next.
+                    // Forget the snapshot, so that the next watch requests the full state.
                     self.known = None;
                     tracing::warn!(%error, "a routing update does not follow from the current snapshot; requesting a full snapshot");
                 } else {
@@ -186,15 +186,15 @@ impl<P: Publish> RoutingWatch<P> {
     }
 }
 
-/// Writes the newest snapshot now and then.
+/// Periodically saves the newest snapshot to disk.
 struct Saver {
     path: PathBuf,
-    /// What is on disk.
+    /// The snapshot that is on disk.
     kept: Option<Arc<RoutingSnapshot>>,
-    /// What is not on disk yet, also while it is being written: whoever awaits that may be cancelled.
+    /// The snapshot that is not yet saved. It stays set during the write, because the caller may be cancelled.
     newest: Option<Arc<RoutingSnapshot>>,
     due: Option<Instant>,
-    /// One writer at a time: one that nobody awaits any more goes on by itself.
+    /// Serialises the writes, because one whose caller was cancelled keeps running.
     turn: Arc<Mutex<()>>,
 }
 
@@ -229,13 +229,13 @@ impl Saver {
             Ok(Err(error)) => {
                 tracing::warn!(path = %self.path.display(), %error, "cannot save the routing snapshot");
             }
-            // The runtime is ending.
+            // The runtime is shutting down.
             Err(_) => {}
         }
     }
 }
 
-/// A checksum before the message: half a file is not taken for a whole one.
+/// Writes the snapshot with a leading checksum, so that a partial file is detected.
 fn write(path: &Path, snapshot: &RoutingSnapshot) -> io::Result<()> {
     let body = wire::RoutingSnapshot::from(snapshot).encode_to_vec();
     let mut bytes = crc32fast::hash(&body).to_le_bytes().to_vec();
@@ -243,7 +243,7 @@ fn write(path: &Path, snapshot: &RoutingSnapshot) -> io::Result<()> {
     write_durably(path, &bytes)
 }
 
-/// The snapshot of an earlier life; nothing where there is none, or none that can be used.
+/// Loads the snapshot that an earlier run saved. Returns `None` if it is missing or unusable.
 pub fn load(data_dir: &Path) -> Option<RoutingSnapshot> {
     let path = data_dir.join(SNAPSHOT_FILE);
     let length = fs::metadata(&path).ok()?.len();

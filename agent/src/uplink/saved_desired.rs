@@ -15,13 +15,13 @@ use crate::{disk_writes::DiskWrites, guard::write_durably};
 
 /// The file's name in the agent's data directory.
 pub const ORDER_FILE: &str = "last-order";
-/// What the file begins with, then the layout's version, the checksum of what follows, and that: a message of a coordinator.
+/// The file's first bytes. The format version, a checksum and the coordinator's message follow.
 const MAGIC: &[u8; 8] = b"vt-order";
 const VERSION: u32 = 1;
-/// The order of a sharding has the largest vschema four times.
+/// The maximum file size. The order of a sharding workflow can contain the largest vschema four times.
 const LENGTH_MAX: usize = 32 << 20;
 
-/// Why a file that is there is not used.
+/// Why an existing file cannot be used.
 #[derive(Debug, thiserror::Error)]
 enum Unusable {
     #[error("it cannot be read: {0}")]
@@ -50,12 +50,12 @@ pub struct SavedDesired {
 }
 
 impl SavedDesired {
-    /// The file in this data directory; nothing is read yet.
+    /// Uses the default file in this data directory. Nothing is read yet.
     pub fn new(data_dir: &Path) -> Self {
         Self::named(data_dir, ORDER_FILE)
     }
 
-    /// The same in another file.
+    /// Like `new`, but with another file name.
     pub fn named(data_dir: &Path, file: &str) -> Self {
         Self {
             path: data_dir.join(file),
@@ -63,7 +63,7 @@ impl SavedDesired {
         }
     }
 
-    /// What an earlier life kept. A file that cannot be used is said so and counts as none.
+    /// Loads the desired state that an earlier run saved. An unusable file is logged and ignored.
     pub fn load(&self) -> Option<Arrival> {
         match self.try_load() {
             Ok(found) => found,
@@ -97,7 +97,7 @@ impl SavedDesired {
         read(message)?.map(Some).ok_or(Unusable::Empty)
     }
 
-    /// Keeps it; on disk when this returns.
+    /// Saves the desired state, and syncs it to disk before returning.
     pub async fn keep(&self, cluster_id: String, desired: Desired) -> io::Result<()> {
         let path = self.path.clone();
         let writing = self
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_kept_is_read_again() {
+    async fn a_saved_desired_state_is_loaded_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let kept = SavedDesired::new(directory.path());
         assert!(kept.try_load().unwrap().is_none(), "there is none at first");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn no_damage_becomes_an_order() {
+    fn a_truncated_or_corrupted_file_is_never_loaded() {
         let directory = tempfile::tempdir().unwrap();
         let kept = SavedDesired::new(directory.path());
         let whole = encode("c".into(), order()).unwrap();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_and_empty_messages_are_refused_by_name() {
+    fn another_format_version_or_an_empty_message_is_refused_with_the_reason() {
         let directory = tempfile::tempdir().unwrap();
         let kept = SavedDesired::new(directory.path());
         let mut later = encode("c".into(), order()).unwrap();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_is_too_long_leaves_the_older_one() {
+    async fn an_oversized_desired_state_is_refused_and_the_previous_file_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let kept = SavedDesired::new(directory.path());
         kept.keep("c".into(), order()).await.unwrap();

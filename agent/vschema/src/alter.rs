@@ -7,13 +7,13 @@ mod parse;
 use super::document::{AutoIncrement, ColumnVindex, VindexDefinition};
 use super::name::TableName;
 
-/// Ends the name of a lookup table that the router creates.
+/// The suffix of the name of a lookup table that the router creates.
 pub const OWN_LOOKUP_SUFFIX: &str = "_vitrail_lookup";
 
-/// One statement, read.
+/// A parsed `ALTER VSCHEMA` statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlterVschema {
-    /// `None`: the session's.
+    /// The keyspace to change. `None` means the session's current one.
     pub keyspace: Option<String>,
     pub change: VschemaChange,
 }
@@ -33,13 +33,13 @@ pub enum VschemaChange {
     DropTable {
         name: String,
     },
-    /// `to` gets the entry of `from`, which keeps its own and its lookup vindexes.
+    /// Copies the entry of `from` to `to`. `from` keeps its entry, and still owns its lookup vindexes.
     CopyTable {
         from: String,
         to: String,
         with_lookups: bool,
     },
-    /// The entry gets another name, and still owns its lookup vindexes.
+    /// Renames a table's entry, which still owns its lookup vindexes.
     RenameTable {
         from: String,
         to: String,
@@ -53,7 +53,7 @@ pub enum VschemaChange {
     AddColumnVindex {
         table: String,
         vindex: ColumnVindex,
-        /// `None`: the keyspace has it.
+        /// `None` if the keyspace already defines the vindex.
         definition: Option<VindexDefinition>,
     },
     DropColumnVindex {
@@ -70,9 +70,9 @@ pub enum VschemaChange {
 }
 
 impl VschemaChange {
-    /// The keyspaces in which the lookup table or sequence that it defines may lie. It opens that table to all users of
-    /// its own keyspace. A lookup table without a keyspace is in the vschema's own; a sequence without one may be in any
-    /// of `unsharded`.
+    /// The keyspaces that may hold the lookup table or sequence that this change defines, and thereby exposes to all
+    /// users of the changed keyspace. An unqualified lookup table is in that keyspace; an unqualified sequence may be
+    /// in any of `unsharded`.
     pub fn opened_keyspaces(&self, unsharded: impl Iterator<Item = String>) -> Vec<String> {
         let keyspace_of = |name: &str| name.parse::<TableName>().ok()?.keyspace;
         match self {
@@ -116,7 +116,7 @@ pub enum AlterVschemaError {
         expected: &'static str,
         found: String,
     },
-    /// What the statement wants does not fit what is there.
+    /// The statement conflicts with the current vschema.
     #[error("{0}")]
     Refused(String),
 }

@@ -16,30 +16,30 @@ use super::name::TableName;
 use super::read::Parsed;
 use crate::vindex::{KeyspaceId, Lookup, Vindex};
 
-/// A keyspace that has no mistakes.
+/// A validated keyspace, in the form that routers use.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CompiledKeyspace {
     pub sharded: bool,
     pub require_explicit_routing: bool,
     pub foreign_key_mode: ForeignKeyMode,
-    // By bytes, because that is how statements name them.
+    // The keys are bytes, because names in statements are.
     tables: BTreeMap<Vec<u8>, CompiledTable>,
     vindexes: BTreeMap<Vec<u8>, Arc<Vindex>>,
-    /// The keys of `tables`, by their lower case.
+    /// Maps lower-case table names to the keys of `tables`.
     spellings: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// How its servers compare the names of tables. None: they were not asked yet, and only exact names are found.
+    /// How the servers compare table names. `None` until they have been asked; then only exact names match.
     pub name_case: Option<NameCase>,
 }
 
-/// How the rows of a table lie in the shards.
+/// How a table's rows are distributed over the shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompiledTable {
     pub kind: TableKind,
-    /// Where the whole table lies.
+    /// The keyspace id of all rows, if the table is pinned to one shard.
     pub pinned: Option<KeyspaceId>,
-    /// In their order: the first is the primary one, which decides where a row lies.
+    /// The table's vindexes in order. The first is the primary vindex, which decides a row's shard.
     pub vindexes: Vec<TableVindex>,
-    /// The ways to find rows, the best first: those that lead to one shard, and of them the cheapest.
+    /// The vindexes that can route a query, best first: unique ones before the others, then by cost.
     pub candidates: Vec<Candidate>,
     pub auto_increment: Option<Sequence>,
 }
@@ -47,9 +47,9 @@ pub struct CompiledTable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableKind {
     Ordinary,
-    /// Its numbers are taken one by one.
+    /// A sequence table, which supplies AUTO_INCREMENT values.
     Sequence,
-    /// Each shard has all its rows; writes go to the source, where there is one.
+    /// Every shard has all rows of the table. Writes go to the source, if there is one.
     Reference {
         source: Option<TableName>,
     },
@@ -58,28 +58,28 @@ pub enum TableKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableVindex {
     pub name: String,
-    /// In lower case, for servers do not tell them apart by it.
+    /// The column names in lower case, because MySQL compares them case-insensitively.
     pub columns: Vec<String>,
     pub vindex: Arc<Vindex>,
-    /// Writes of this table write the vindex's own table too.
+    /// Whether writes to this table also update the vindex's lookup table.
     pub is_owned: bool,
 }
 
-/// A vindex of a table with as many of its columns as a statement has to fix.
+/// A way to route a query: a vindex, and how many of its columns the query must give values for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// In [`CompiledTable::vindexes`].
+    /// An index into [`CompiledTable::vindexes`].
     pub vindex: usize,
     pub column_count: usize,
-    /// Whether the rows found lie at one keyspace id.
+    /// Whether all matching rows have the same keyspace id.
     pub is_unique: bool,
     pub cost: u32,
 }
 
-/// What gives a column its numbers.
+/// An auto-increment column and the sequence that supplies its values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sequence {
-    /// In lower case.
+    /// The column name in lower case.
     pub column: String,
     pub sequence: TableName,
 }
@@ -89,12 +89,12 @@ impl CompiledKeyspace {
         self.tables.get(&*self.spelling(name))
     }
 
-    /// A vindex by its name, as `SELECT .. FROM vindex` asks for it.
+    /// Returns the vindex with this name, for `SELECT .. FROM vindex`.
     pub fn vindex(&self, name: &[u8]) -> Option<&Arc<Vindex>> {
         self.vindexes.get(name)
     }
 
-    /// The keyspaces in which its reference tables have their sources, and its consistent lookups their tables.
+    /// The keyspaces that hold the sources of reference tables and the tables of consistent lookup vindexes.
     pub fn source_keyspaces(&self) -> impl Iterator<Item = &str> {
         let sources = self.tables.values().filter_map(|table| match &table.kind {
             TableKind::Reference { source } => source.as_ref()?.keyspace.as_deref(),
@@ -113,7 +113,7 @@ impl CompiledKeyspace {
 }
 
 impl CompiledTable {
-    /// For a table that the vschema does not name: all its rows are in the first shard.
+    /// The entry for a table that the vschema does not list. All its rows are in the first shard.
     pub fn unlisted() -> &'static Self {
         static UNLISTED: LazyLock<CompiledTable> = LazyLock::new(|| CompiledTable {
             kind: TableKind::Ordinary,
@@ -125,7 +125,7 @@ impl CompiledTable {
         &UNLISTED
     }
 
-    /// For rows that may be in any shard, whatever their values.
+    /// The entry for a table whose rows may be in any shard, whatever their values.
     pub fn scattered() -> &'static Self {
         static SCATTERED: LazyLock<CompiledTable> = LazyLock::new(|| CompiledTable {
             pinned: None,
@@ -134,20 +134,20 @@ impl CompiledTable {
         &SCATTERED
     }
 
-    /// The lookup vindexes whose rows are written with those of this table.
+    /// The lookup vindexes that this table owns, and so updates when its rows are written.
     pub fn owned_lookups(&self) -> impl Iterator<Item = (&TableVindex, &Lookup)> {
         let owned = self.vindexes.iter().filter(|it| it.is_owned);
         owned.filter_map(|it| Some((it, it.vindex.lookup()?)))
     }
 
-    /// What decides where a row lies. `None`: the table is pinned, a reference, or in an unsharded keyspace.
+    /// The primary vindex. `None` if the table is pinned, a reference table, or in an unsharded keyspace.
     pub fn primary(&self) -> Option<&TableVindex> {
         self.vindexes.first()
     }
 }
 
 impl Keyspace {
-    /// Makes it ready for use; with mistakes, all that is found.
+    /// Compiles the keyspace. If it has errors, returns all findings instead.
     pub fn compile(&self) -> Result<CompiledKeyspace, Vec<Finding>> {
         let (compiled, findings) = self.judge("");
         match findings.iter().any(Finding::is_error) {
@@ -156,7 +156,7 @@ impl Keyspace {
         }
     }
 
-    /// Everything that is wrong or odd. What it says of other keyspaces is judged with them: [`super::Vschema::check`].
+    /// Returns all errors and warnings. References to other keyspaces are checked by [`super::Vschema::check`].
     pub fn check(&self) -> Vec<Finding> {
         self.judge("").1
     }
@@ -198,7 +198,7 @@ impl Keyspace {
         (compiled, findings.found)
     }
 
-    /// Those that can be made.
+    /// Builds the vindexes with valid definitions, and reports the others.
     fn vindexes(&self, findings: &mut Findings) -> BTreeMap<&str, Arc<Vindex>> {
         let mut vindexes = BTreeMap::new();
         for (name, definition) in &self.vindexes {
@@ -233,7 +233,7 @@ impl Keyspace {
 }
 
 impl Parsed<Keyspace> {
-    /// As [`Keyspace::check`], with lines, and with the fields that nobody knows.
+    /// Like [`Keyspace::check`], but with line numbers and warnings about unknown fields.
     pub fn check(&self) -> Vec<Finding> {
         self.with_warnings(self.document.check())
     }

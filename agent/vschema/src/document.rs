@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 
 use crate::vindex::Params;
 
-/// What is said about one keyspace.
+/// The vschema of one keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Keyspace {
     #[serde(skip_serializing_if = "is_default")]
@@ -17,7 +17,7 @@ pub struct Keyspace {
     pub vindexes: BTreeMap<String, VindexDefinition>,
     #[serde(skip_serializing_if = "is_default")]
     pub tables: BTreeMap<String, Table>,
-    /// Its tables are found only where the keyspace is named or chosen.
+    /// If set, the keyspace's tables are found only when it is named or is the session's current one.
     #[serde(skip_serializing_if = "is_default")]
     pub require_explicit_routing: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -29,11 +29,11 @@ pub struct Keyspace {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ForeignKeyMode {
-    /// As `Unmanaged`.
+    /// Treated like `Unmanaged`.
     #[default]
     Unspecified,
     Disallow,
-    /// The servers see to them, each for its own rows.
+    /// Each MySQL server enforces foreign keys on its own rows.
     Unmanaged,
     Managed,
 }
@@ -52,7 +52,7 @@ pub struct VindexDefinition {
     pub type_name: String,
     #[serde(skip_serializing_if = "is_default")]
     pub params: Params,
-    /// The table whose writes keep up a vindex that is a table. Empty: none does.
+    /// The table whose writes maintain this lookup vindex. Empty if it has no owner.
     #[serde(skip_serializing_if = "is_default")]
     pub owner: String,
 }
@@ -62,19 +62,19 @@ pub struct Table {
     /// Empty, `sequence` or `reference`.
     #[serde(rename = "type", skip_serializing_if = "is_default")]
     pub type_name: String,
-    /// The first one decides where a row lies.
+    /// The table's vindexes. The first one decides a row's shard.
     #[serde(skip_serializing_if = "is_default")]
     pub column_vindexes: Vec<ColumnVindex>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_increment: Option<AutoIncrement>,
     #[serde(skip_serializing_if = "is_default")]
     pub columns: Vec<Column>,
-    /// The keyspace id, in hexadecimal, at which the whole table lies.
+    /// The keyspace id, in hexadecimal, to which all rows of the table are pinned.
     #[serde(skip_serializing_if = "is_default")]
     pub pinned: String,
     #[serde(skip_serializing_if = "is_default")]
     pub column_list_authoritative: bool,
-    /// Of a reference: the table that takes its writes.
+    /// For a reference table: the table that receives its writes.
     #[serde(skip_serializing_if = "is_default")]
     pub source: String,
 }
@@ -85,7 +85,7 @@ pub struct ColumnVindex {
     pub columns: Vec<String>,
 }
 
-/// One column stands in `column`, several in `columns`.
+/// A single column is written as `column`, and several as `columns`.
 impl Serialize for ColumnVindex {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
@@ -113,14 +113,14 @@ impl Serialize for ColumnVindex {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct AutoIncrement {
     pub column: String,
-    /// With its keyspace and a dot before it, or without.
+    /// The sequence table, as `table` or `keyspace.table`.
     pub sequence: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Column {
     pub name: String,
-    /// As `VARCHAR` or `INT64`.
+    /// The column type, such as `VARCHAR` or `INT64`.
     #[serde(rename = "type", skip_serializing_if = "is_default")]
     pub type_name: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -135,7 +135,7 @@ pub struct Column {
     pub scale: i32,
     #[serde(skip_serializing_if = "is_true")]
     pub nullable: bool,
-    /// Of an ENUM or SET.
+    /// The members of an ENUM or SET column.
     #[serde(skip_serializing_if = "is_default")]
     pub values: Vec<String>,
 }
@@ -156,7 +156,7 @@ impl Default for Column {
     }
 }
 
-/// All keyspaces with the rules that stand beside them.
+/// The vschemas of all keyspaces, and the routing rules.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Vschema {
     #[serde(skip_serializing_if = "is_default")]
@@ -182,12 +182,12 @@ impl<T> Default for Rules<T> {
     }
 }
 
-/// What a name of a table means instead.
+/// A rule that redirects the queries for one table to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct RoutingRule {
-    /// As `keyspace.table@replica`; keyspace and role may be left out.
+    /// The name to redirect, such as `keyspace.table@replica`. The keyspace and the role are optional.
     pub from_table: String,
-    /// The first one counts; without any, the name is disabled.
+    /// The target tables, of which only the first is used. An empty list disables the name.
     pub to_tables: Vec<String>,
 }
 
@@ -219,9 +219,9 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// JSON over several lines, as `parse` reads it.
+/// Prints multi-line JSON that `parse` can read.
 impl Keyspace {
-    /// The document cut into its tables and the rest, each as JSON.
+    /// Splits the document into JSON without the tables, and the JSON of each table.
     pub fn parts(&self) -> (String, BTreeMap<String, String>) {
         let json = |value: &dyn Fn() -> serde_json::Result<String>| value().unwrap_or_default();
         let besides = Keyspace {
@@ -242,7 +242,7 @@ impl fmt::Display for Keyspace {
     }
 }
 
-/// JSON over several lines, as `parse` reads it.
+/// Prints multi-line JSON that `parse` can read.
 impl fmt::Display for Vschema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         print(self, f)

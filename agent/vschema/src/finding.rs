@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where something stands in a document.
+/// A location in a vschema document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JsonPath {
-    /// Empty in the document of a single keyspace, and of a rule.
+    /// Empty in a single-keyspace document, and for a routing rule.
     pub keyspace: String,
     pub item: Item,
 }
@@ -16,30 +16,30 @@ pub enum Item {
     Whole,
     Vindex(String),
     Table(String),
-    /// Of a table, from 0.
+    /// A table's name, and the zero-based index of one of its vindexes.
     ColumnVindex(String, usize),
     Column(String, usize),
-    /// From 0.
+    /// The zero-based index of a routing rule.
     RoutingRule(usize),
 }
 
-/// The line of each place, from 1.
+/// The one-based line number of each place.
 pub(super) type Lines = BTreeMap<JsonPath, usize>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// It means something that is probably not wanted.
+    /// The vschema is valid, but probably not what was intended.
     Warning,
-    /// The keyspace cannot be used so.
+    /// The keyspace cannot be used until this is fixed.
     Error,
 }
 
-/// One sentence about a vschema. Errors that Vitess has as well are in its words, for people look for them.
+/// An error or warning about a vschema. Errors that Vitess also has use its wording, so people can search for them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub severity: Severity,
     pub place: JsonPath,
-    /// `None`: the vschema was not read from a text.
+    /// The line number, or `None` if the vschema was not parsed from text.
     pub line: Option<usize>,
     pub message: String,
 }
@@ -62,7 +62,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Gathers what is found in one keyspace.
+/// Collects the findings of one keyspace.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub keyspace: String,

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// A text, and where its lines begin.
+/// A JSON text, and the offsets at which its lines begin.
 pub(super) struct Document<'a> {
     text: &'a str,
     lines: Vec<usize>,
@@ -35,15 +35,15 @@ pub(super) struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// From 1.
+    /// The one-based number of the line on which this value begins.
     pub fn line(&self) -> usize {
-        // `raw` is a part of the text.
+        // `raw` is a slice of the document's text.
         let offset = self.raw.get().as_ptr().addr() - self.document.text.as_ptr().addr();
         let lines = &self.document.lines;
         lines.partition_point(|start| *start <= offset)
     }
 
-    /// `None`: it is of another type.
+    /// Deserialises the value. Returns `None` if it has another type.
     pub fn get<T: Deserialize<'a>>(&self) -> Option<T> {
         serde_json::from_str(self.raw.get()).ok()
     }
@@ -52,14 +52,14 @@ impl<'a> Node<'a> {
         self.raw.get() == "null"
     }
 
-    /// Names and values in their order, also those that stand there twice. `None`: it is no object.
+    /// The object's members in order, including duplicates. Returns `None` if this is not an object.
     pub fn members(&self) -> Option<Vec<(String, Node<'a>)>> {
         let Members(members) = self.get()?;
         let with_node = |(name, raw)| (name, self.with(raw));
         Some(members.into_iter().map(with_node).collect())
     }
 
-    /// `None`: it is no list.
+    /// The array's elements. Returns `None` if this is not an array.
     pub fn elements(&self) -> Option<Vec<Node<'a>>> {
         let elements: Vec<&RawValue> = self.get()?;
         Some(elements.into_iter().map(|raw| self.with(raw)).collect())

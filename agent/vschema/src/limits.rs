@@ -1,12 +1,12 @@
 //! The limits of one keyspace's vschema. They apply to new input only: what is stored is always read.
 
-/// Tables in one keyspace.
+/// The most tables in one keyspace.
 pub const TABLES_MAX: usize = 10_000;
-/// The names of all tables and their JSON, as `vtctl` sends it: without white space.
+/// The limit on the total size of all table names and their JSON, as `vtctl` sends it (without white space).
 pub const BYTES_MAX: usize = 4 << 20;
-/// Levels of JSON objects and arrays in the whole document. The format itself needs six.
+/// The deepest nesting of JSON objects and arrays in a document. The format itself needs six levels.
 pub const DEPTH_MAX: usize = 32;
-/// One ALTER VSCHEMA statement.
+/// The size limit of one ALTER VSCHEMA statement.
 pub const STATEMENT_BYTES_MAX: usize = 1 << 20;
 
 /// A limit that is exceeded.
@@ -45,7 +45,7 @@ pub fn check_statement(sql: &[u8]) -> Result<(), Exceeded> {
     }
 }
 
-/// For JSON that stands `depth` levels deep in the document. It only counts brackets, so it can run before a parser.
+/// Checks the nesting of JSON that starts `depth` levels deep. It only counts brackets, so it can run before a parser.
 pub fn check_depth(json: &str, mut depth: usize) -> Result<(), Exceeded> {
     let (mut bytes, mut is_in_string) = (json.bytes(), false);
     while let Some(byte) = bytes.next() {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_brackets_outside_of_strings_are_levels() {
+    fn nesting_depth_counts_only_brackets_outside_strings() {
         let nested = |depth| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
         assert_eq!(check_depth(&nested(DEPTH_MAX).repeat(2), 0), Ok(()));
         assert_eq!(check_depth(&nested(DEPTH_MAX + 1), 0), Err(Exceeded::Depth));

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableName {
-    /// `None`: of whatever keyspace has it.
+    /// `None` means whichever keyspace has the table.
     pub keyspace: Option<String>,
     pub table: String,
 }
@@ -14,7 +14,7 @@ pub struct TableName {
 #[error("invalid table name: {0}, it must be `table` or `keyspace.table`")]
 pub struct TableNameError(String);
 
-/// Each half may stand in backticks.
+/// The keyspace and the table may each be quoted with backticks.
 impl FromStr for TableName {
     type Err = TableNameError;
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_or_two_halves() {
+    fn a_table_name_is_parsed_with_or_without_a_keyspace() {
         for (text, printed) in [
             ("a", Some("a")),
             ("ks.a", Some("ks.a")),

@@ -10,17 +10,17 @@ use super::document::{Keyspace, Vschema};
 use super::finding::{Finding, Item, JsonPath, Lines, Severity};
 use super::json::{Document, Node};
 
-/// A document that was read, and where its parts stand.
+/// A parsed document, with the line numbers of its parts.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed<T> {
     pub document: T,
-    /// Fields that nobody knows.
+    /// Warnings about unknown fields.
     pub warnings: Vec<Finding>,
     pub(super) lines: Lines,
 }
 
 impl<T> Parsed<T> {
-    /// The warnings and what was found in the document, by their lines.
+    /// Adds line numbers to `findings`, appends the parser's warnings, and sorts them all by line.
     pub(super) fn with_warnings(&self, mut findings: Vec<Finding>) -> Vec<Finding> {
         for finding in &mut findings {
             finding.line = self.lines.get(&finding.place).copied();
@@ -32,14 +32,14 @@ impl<T> Parsed<T> {
 }
 
 impl Keyspace {
-    /// Reads the document of one keyspace. Both spellings of a name will do: `column_vindexes` and `columnVindexes`.
+    /// Parses the document of one keyspace. Field names may be spelled as `column_vindexes` or `columnVindexes`.
     pub fn parse(text: &str) -> Result<Parsed<Self>, Vec<Finding>> {
         parse(text, |reader, node| reader.keyspace(node))
     }
 }
 
 impl Vschema {
-    /// Reads a document of all keyspaces. Where it has no `keyspaces`, each of its names is one.
+    /// Parses a document of all keyspaces. If it has no `keyspaces` field, each top-level key is a keyspace.
     pub fn parse(text: &str) -> Result<Parsed<Self>, Vec<Finding>> {
         parse(text, |reader, node| reader.vschema(node))
     }
@@ -79,7 +79,7 @@ struct VschemaReader {
 }
 
 impl VschemaReader {
-    /// What follows is about this item.
+    /// Records the line of `item`, and attributes the following findings to it.
     fn at(&mut self, item: Item, line: usize) {
         let keyspace = self.keyspace.clone();
         let place = JsonPath { keyspace, item };
@@ -113,7 +113,7 @@ impl VschemaReader {
         self.add(Severity::Warning, node.line(), message);
     }
 
-    /// What a map of people's own names has.
+    /// Returns the entries of an object whose keys are user-chosen names, and reports duplicates.
     fn entries<'a>(&mut self, node: Node<'a>, name: &str) -> Vec<(String, Node<'a>)> {
         let Some(mut entries) = node.members() else {
             self.wrong(node, name, "an object, as in `{\"name\": ..}`");
@@ -131,7 +131,7 @@ impl VschemaReader {
         entries
     }
 
-    /// The fields of an object, in one spelling. What is null is left out.
+    /// Returns an object's fields with their names in snake case. Null fields are omitted.
     fn fields<'a>(&mut self, node: Node<'a>, name: &str) -> Vec<(String, Node<'a>)> {
         let mut fields = node.members().unwrap_or_default();
         if fields.is_empty() && node.members().is_none() {
@@ -187,7 +187,7 @@ impl VschemaReader {
     }
 }
 
-/// `columnVindexes` as `column_vindexes`.
+/// Converts `columnVindexes` to `column_vindexes`.
 fn snake_case(name: &str) -> String {
     let mut snake = String::with_capacity(name.len() + 4);
     for character in name.chars() {

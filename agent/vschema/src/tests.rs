@@ -16,7 +16,7 @@ use super::*;
 
 const SEPARATOR: &str = "----";
 
-/// Cases are parted by a line of `====`; each is a line that names it, an input, `----`, and what is expected.
+/// Runs a file's cases, which `====` lines separate. Each has a name line, an input, `----`, and the expected output.
 fn check(file: &str, run: impl Fn(&str) -> String) {
     let path = Path::new("testdata/vindex").join(file);
     let text = std::fs::read_to_string(&path).unwrap();
@@ -55,7 +55,7 @@ fn lines(findings: &[Finding]) -> String {
     lines.collect()
 }
 
-/// Everything found in a document, of one keyspace or of all.
+/// Returns all findings for a document of one keyspace or of all keyspaces.
 fn findings(text: &str) -> Vec<Finding> {
     let found = match text.contains("\"keyspaces\"") {
         true => Vschema::parse(text).map(|parsed| parsed.check()),
@@ -65,12 +65,12 @@ fn findings(text: &str) -> Vec<Finding> {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_line() {
+fn vschema_errors_are_reported_with_their_line_numbers() {
     check("findings.case", |text| lines(&findings(text)));
 }
 
 #[test]
-fn statements_change_a_document() {
+fn alter_vschema_statements_produce_the_expected_documents() {
     check("alter.case", |text| {
         let mut keyspace = Keyspace::default();
         let mut said = String::new();
@@ -90,7 +90,7 @@ fn statements_change_a_document() {
     });
 }
 
-/// What is expected to be wrong in the vschemas that Vitess is tested with, and those people write.
+/// The expected errors in Vitess' test vschemas and in real-world ones, by file name.
 const KNOWN: [(&str, &str); 5] = [
     ("example-region-sharded.json", "routers do not read files"),
     ("example-region-lookup.json", "cannot be owned"),
@@ -99,7 +99,7 @@ const KNOWN: [(&str, &str); 5] = [
         "`a keyspace` must be an object",
     ),
     ("schema.json", "routing rule for bad_table"),
-    // `complete` gives it one column.
+    // `complete` gives this lookup vindex only one column.
     ("schema.json", "vindex cola_kid_map 2 columns"),
 ];
 
@@ -111,7 +111,7 @@ fn a_folder_of_vschemas_is_read() {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        // Two types exist in tests of Vitess alone.
+        // These two vindex types exist only in Vitess' tests.
         let text = std::fs::read_to_string(&path).unwrap();
         let text = text
             .replace("hash_test", "hash")
@@ -126,7 +126,7 @@ fn a_folder_of_vschemas_is_read() {
 }
 
 fn errors_of_document(text: &str) -> Vec<Finding> {
-    // A document of all keyspaces has no field that a keyspace has.
+    // A document of all keyspaces has none of a keyspace's fields, so parsing it as one gives warnings.
     if let Ok(mut parsed) = Keyspace::parse(text)
         && parsed.warnings.is_empty()
     {
@@ -146,7 +146,7 @@ fn errors_of_document(text: &str) -> Vec<Finding> {
     }
 }
 
-/// Adds what a lookup needs: tests of plans leave it out.
+/// Adds the params that lookup vindexes require, which the vschemas of planner tests omit.
 fn complete(keyspace: &mut Keyspace) {
     let vindexes = keyspace.vindexes.values_mut();
     for vindex in vindexes.filter(|vindex| vindex.type_name.contains("lookup")) {
@@ -180,7 +180,7 @@ const COMPILED: &str = r#"{
 }"#;
 
 #[test]
-fn a_router_finds_the_ways_to_a_row() {
+fn a_compiled_table_lists_its_routing_candidates_best_first() {
     let keyspace = Keyspace::parse(COMPILED)
         .unwrap()
         .document
@@ -251,7 +251,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_printed_is_read_as_the_same(sharded in any::<bool>(), tables in btree_map(text(), table(), 0..4),
+    fn a_printed_keyspace_parses_back_to_the_same_document(sharded in any::<bool>(), tables in btree_map(text(), table(), 0..4),
         vindexes in btree_map(text(), (text(), btree_map(text(), text(), 0..3)), 0..4)) {
         let vindexes = vindexes.into_iter().map(|(name, (type_name, params))| {
             (name, VindexDefinition { type_name, params, owner: String::new() })

@@ -29,7 +29,7 @@ pub use lookup::{Lookup, ReadLock};
 pub use params::Params;
 pub use value::Value;
 
-/// Why a definition makes no vindex.
+/// Why a vindex definition is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VindexError {
     #[error("there is no vindex type `{0}`")]
@@ -49,7 +49,7 @@ pub enum VindexError {
     },
 }
 
-/// A vindex that was defined, ready to use.
+/// A vindex built from a valid definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vindex {
     mapping: Mapping,
@@ -96,12 +96,12 @@ impl Vindex {
         }
     }
 
-    /// Whether all rows with the same values lie at one id.
+    /// Whether all rows with the same values have the same keyspace id.
     pub fn is_unique(&self) -> bool {
         self.lookup().is_none_or(|lookup| lookup.is_unique)
     }
 
-    /// How dear it is to use, from 0 to 100: of those that fit, the cheapest is taken.
+    /// The cost of using the vindex, from 0 to 100. The cheapest applicable vindex is chosen.
     pub fn cost(&self) -> u32 {
         match &self.mapping {
             Mapping::Function(function) => function.cost(),
@@ -109,7 +109,7 @@ impl Vindex {
         }
     }
 
-    /// How many columns it is over.
+    /// The number of columns that the vindex takes.
     pub fn column_count(&self) -> usize {
         match &self.mapping {
             Mapping::Function(function) => function.column_count(),
@@ -117,7 +117,7 @@ impl Vindex {
         }
     }
 
-    /// Params that mean nothing to this type: misspelt, or of another one.
+    /// The params that this type does not know, because they are misspelt or belong to another type.
     pub fn unknown_params(&self) -> &[String] {
         &self.unknown_params
     }

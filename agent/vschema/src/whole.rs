@@ -8,7 +8,7 @@ use super::name::TableName;
 use super::read::Parsed;
 
 impl Vschema {
-    /// Everything that is wrong or odd, in all keyspaces.
+    /// Returns all errors and warnings, for all keyspaces.
     pub fn check(&self) -> Vec<Finding> {
         let mut found = Vec::new();
         for (name, keyspace) in &self.keyspaces {
@@ -27,7 +27,7 @@ impl Vschema {
         found
     }
 
-    /// The keyspace of a name and the table, if its keyspace says anything about it. Routing rules are left aside.
+    /// Resolves a name to its keyspace, and to its vschema entry if it has one. Routing rules are ignored.
     pub fn find_table(&self, name: &TableName) -> Result<(&str, Option<&Table>), String> {
         let table = &name.table;
         if let Some(keyspace) = &name.keyspace {
@@ -46,7 +46,7 @@ impl Vschema {
         let having =
             open.filter_map(|(name, keyspace)| Some((name.as_str(), keyspace.tables.get(table)?)));
         let having: Vec<_> = having.collect();
-        // Of a reference and its source, the source is meant.
+        // If both a reference table and its source match, the source wins.
         let is_copy = |(_, copy): &(&str, &Table)| {
             let source = copy.source.parse::<TableName>().ok();
             let source = source.filter(|source| source.table == *table);
@@ -73,7 +73,7 @@ impl Vschema {
             let Some(definition) = &table.auto_increment else {
                 continue;
             };
-            // What is no name was told before.
+            // An invalid name has already been reported.
             let Ok(sequence) = definition.sequence.parse::<TableName>() else {
                 continue;
             };
@@ -183,7 +183,7 @@ impl Vschema {
 }
 
 impl Parsed<Vschema> {
-    /// As [`Vschema::check`], with lines, and with the fields that nobody knows.
+    /// Like [`Vschema::check`], but with line numbers and warnings about unknown fields.
     pub fn check(&self) -> Vec<Finding> {
         self.with_warnings(self.document.check())
     }

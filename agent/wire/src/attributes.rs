@@ -6,15 +6,15 @@ use std::ops::Range;
 
 use crate::{Malformed, PayloadReader};
 
-/// What stands in front of a text without attributes: none of them, in one set.
+/// The bytes that precede a query without attributes: zero attributes, in one parameter set.
 pub const NONE: [u8; 2] = [0, 1];
 
-/// Passes over the attributes in front of the text of a COM_QUERY.
+/// Skips the attributes of a COM_QUERY and returns its SQL text.
 pub fn skip(arguments: &[u8]) -> Result<&[u8], Malformed> {
     read(arguments, b"").map(|(_, text)| text)
 }
 
-/// Where the value of the attribute `name` stands in the arguments of a COM_QUERY.
+/// Returns the byte range of the value of the attribute `name` in the arguments of a COM_QUERY.
 pub fn find(arguments: &[u8], name: &[u8]) -> Result<Option<Range<usize>>, Malformed> {
     read(arguments, name).map(|(value, _)| value)
 }
@@ -45,7 +45,7 @@ fn read<'a>(
     Ok((value, reader.rest()))
 }
 
-/// Passes over so many values, and says where among them the one of this name stands.
+/// Skips `count` values, and returns the byte range of the one called `name`.
 pub(crate) fn take_values(
     reader: &mut PayloadReader<'_>,
     types: &[u8],
@@ -70,13 +70,13 @@ pub(crate) fn take_values(
     Ok(found)
 }
 
-/// Length of the bitmap that says which of so many values are NULL.
+/// The length of the NULL bitmap for `count` values.
 #[must_use]
 pub fn null_bitmap_length(count: u16) -> usize {
     usize::from(count).div_ceil(8)
 }
 
-/// Takes so many types, each with a name behind it or not.
+/// Reads `count` parameter types, each followed by a name if `are_named`.
 pub fn take_types<'a>(
     reader: &mut PayloadReader<'a>,
     count: u16,
@@ -92,8 +92,8 @@ pub fn take_types<'a>(
     Ok(&start[..start.len() - reader.rest().len()])
 }
 
-/// Takes one value of the binary protocol, whose length its type tells. Behind attributes stands a text: it must be the one that the
-/// server runs, so what servers and their documentation do not take alike is refused.
+/// Reads one binary-protocol value, whose length depends on its type. The router must find the same SQL text after the
+/// attributes as the server, so types on which servers and their documentation disagree are refused.
 pub(crate) fn take_value<'a>(
     reader: &mut PayloadReader<'a>,
     kind: u16,
@@ -109,9 +109,9 @@ pub(crate) fn take_value<'a>(
         3 | 4 => 4,
         // DOUBLE, LONGLONG
         5 | 8 => 8,
-        // DECIMAL; TIMESTAMP, DATE, TIME, DATETIME; VARCHAR, BIT, VECTOR; JSON and all texts and bytes
+        // DECIMAL; TIMESTAMP, DATE, TIME, DATETIME; VARCHAR, BIT, VECTOR; JSON and all string and blob types
         0 | 7 | 10..=12 | 15 | 16 | 242 | 245..=255 => return reader.lenenc_bytes(),
-        // Of NULL, INT24 and YEAR servers take a length in front. No client sends them as values.
+        // For NULL, INT24 and YEAR, servers expect a length prefix. No client sends values of these types.
         _ => return Err(Malformed("parameter value of an unsupported type")),
     };
     reader.take(length)
@@ -122,10 +122,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_begins_behind_them() {
+    fn the_sql_text_is_found_after_the_query_attributes() {
         let none = [&NONE[..], b"SELECT 1"].concat();
         assert_eq!(skip(&none), Ok(&b"SELECT 1"[..]));
-        // A text, a NULL, a number of eight bytes and a date.
+        // A string, a NULL, an eight-byte integer and a date.
         let mut some = vec![4, 1, 0b10, 1];
         for (kind, name) in [(253, "trace"), (6, "n"), (8, ""), (12, "d")] {
             some.extend_from_slice(&[kind, 0, name.len() as u8]);
@@ -139,14 +139,14 @@ mod tests {
         let value = |name: &[u8]| find(&some, name).unwrap().map(|value| &some[value]);
         assert_eq!(value(b"trace"), Some(&b"abc"[..]));
         assert_eq!(value(b"d"), Some(&b"\xea\x07\x0b\x1b"[..]));
-        // It is NULL; there is none.
+        // The first attribute is NULL, and the second does not exist.
         assert_eq!((value(b"n"), value(b"traces")), (None, None));
         for length in 0..some.len() - b"SELECT 2".len() {
             assert!(skip(&some[..length]).is_err(), "{length}");
         }
     }
 
-    /// What is left behind a value of this type in front of the digits 9, 8, ... 0.
+    /// Returns the text that remains when a value of this type is skipped in front of the digits 9, 8, ... 0.
     fn behind(kind: u16, value: &[u8]) -> Option<Vec<u8>> {
         let [low, high] = kind.to_le_bytes();
         let head = [1, 1, 0, 1, low, high, 0];
@@ -154,9 +154,9 @@ mod tests {
         skip(&arguments).ok().map(<[u8]>::to_vec)
     }
 
-    /// Measured at a server by `the_router_reads_the_text_that_the_server_runs`.
+    /// `the_router_reads_the_text_that_the_server_runs` checks these lengths against a real server.
     #[test]
-    fn values_are_as_long_as_servers_take_them() {
+    fn attribute_values_have_the_lengths_that_mysql_assumes() {
         const UNSIGNED: u16 = 1 << 15;
         let fixed = [(1, 1), (2, 2), (3, 4), (4, 4), (5, 8), (8, 8)];
         let behind_length = [0, 7, 10, 11, 12, 15, 16, 242].into_iter().chain(245..=255);

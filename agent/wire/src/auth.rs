@@ -8,13 +8,13 @@ use sha2::{Digest, Sha256};
 
 pub const NATIVE_PLUGIN: &[u8] = b"mysql_native_password";
 pub const CACHING_SHA2_PLUGIN: &[u8] = b"caching_sha2_password";
-/// The password itself, with a NUL behind it.
+/// The plugin that sends the password in clear text, followed by a NUL.
 pub const CLEAR_PLUGIN: &[u8] = b"mysql_clear_password";
 
 /// Length of the challenge, without the NUL that ends it on the wire.
 pub const NONCE_LENGTH: usize = 20;
 
-/// `caching_sha2_password`: the server asks for the public key answer with this byte.
+/// `caching_sha2_password`: the client sends this byte to request the server's public key.
 pub const REQUEST_PUBLIC_KEY: u8 = 2;
 /// `caching_sha2_password`: the scramble was right, OK follows.
 pub const FAST_AUTH_OK: u8 = 3;
@@ -24,14 +24,14 @@ pub const FULL_AUTH_NEEDED: u8 = 4;
 /// The challenge of one handshake. Its bytes are never zero, as clients read it as a C string.
 pub type Nonce = [u8; NONCE_LENGTH];
 
-/// What the router keeps of a password: SHA1(SHA1(pw)) and SHA256(SHA256(pw)).
+/// The password hashes that the router stores: SHA1(SHA1(pw)) and SHA256(SHA256(pw)).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct DoubleHashes {
     pub native: [u8; 20],
     pub sha2: [u8; 32],
 }
 
-/// Hashes are as good as a password against an attacker with a dictionary: never printed.
+/// The hashes are never printed, because they allow a dictionary attack on the password.
 impl std::fmt::Debug for DoubleHashes {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("DoubleHashes(..)")
@@ -99,7 +99,7 @@ pub fn scramble_sha2(password: &[u8], nonce: &[u8]) -> Vec<u8> {
     answer.to_vec()
 }
 
-/// The NUL-ended password XORed with the challenge: the plain text of the RSA step (OAEP, SHA-1).
+/// The NUL-terminated password XORed with the challenge, which is the plaintext for RSA (OAEP, SHA-1).
 #[must_use]
 pub fn obfuscate(password: &[u8], nonce: &Nonce) -> Vec<u8> {
     let mut text: Vec<u8> = password.iter().copied().chain([0]).collect();
@@ -109,7 +109,7 @@ pub fn obfuscate(password: &[u8], nonce: &Nonce) -> Vec<u8> {
     text
 }
 
-/// Compares without a time that depends on where the first difference stands.
+/// Compares in a time that does not depend on the position of the first difference.
 #[must_use]
 pub fn equal_in_constant_time(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len()
@@ -149,9 +149,9 @@ mod tests {
 
     const NONCE: Nonce = *b"0123456789abcdefghij";
 
-    /// What the server prints as `PASSWORD('secret')` in its old form, without the star.
+    /// The expected value is the result of MySQL's old `PASSWORD('secret')`, without the leading `*`.
     #[test]
-    fn native_double_hash_is_the_servers() {
+    fn the_native_double_hash_matches_mysqls() {
         let hashes = DoubleHashes::of_password(b"secret");
         let hex: String = hashes
             .native
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lengths_are_refused() {
+    fn auth_responses_of_a_wrong_length_are_refused() {
         let hashes = DoubleHashes::of_password(b"secret");
         for length in [0, 1, 19, 20, 21, 31, 32, 33] {
             assert!(!hashes.verify_native(&NONCE, &vec![0; length]));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn obfuscation_undoes_itself() {
+    fn xor_with_the_nonce_recovers_an_obfuscated_password() {
         let long = b"a password that is longer than the challenge";
         let mut text = obfuscate(long, &NONCE);
         for (byte, mask) in text.iter_mut().zip(NONCE.iter().cycle()) {
@@ -190,7 +190,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_right_password_and_no_other(
+        fn only_the_right_password_is_accepted(
             password in proptest::collection::vec(1u8.., 1..40),
             other in proptest::collection::vec(1u8.., 1..40),
         ) {

@@ -19,7 +19,7 @@ const MAGIC_ENCRYPTED: [u8; 4] = [0xFD, b'b', b'i', b'n'];
 pub const EVENT_HEADER_LENGTH: usize = 19;
 const TYPE_OFFSET: usize = 4;
 const FLAGS_OFFSET: usize = 17;
-/// The file is being written, or its writer was killed.
+/// The flag that is set while the file is being written, and remains if its writer was killed.
 const FLAG_IN_USE: u8 = 1;
 const CHECKSUM_LENGTH: usize = 4;
 /// Longest event that the walker reads into memory. Those that it reads are a few hundred bytes long.
@@ -45,13 +45,13 @@ impl EventType {
     pub const HEARTBEAT_V2: Self = Self(41);
     pub const GTID_TAGGED: Self = Self(42);
 
-    /// A table's description, its changed rows in any version, or the statement that changed them.
+    /// Whether this is a table map, a row event of any version, or the statement that changed the rows.
     #[must_use]
     pub fn is_of_rows(self) -> bool {
         matches!(self, Self::TABLE_MAP | Self::ROWS_QUERY) || self.has_rows()
     }
 
-    /// Inserted, updated or deleted rows, in any version.
+    /// Whether the event contains inserted, updated or deleted rows, in any format version.
     #[must_use]
     pub fn has_rows(self) -> bool {
         matches!(self.0, 23..=25 | 30..=32 | 39)
@@ -85,7 +85,7 @@ pub struct EventHeader {
     pub server_id: u32,
     /// Whole length, header and checksum included.
     pub length: u32,
-    /// Offset behind this event as its writer saw it; zero in relay logs' artificial events.
+    /// The offset of the next event in the writer's file. It is zero in the artificial events of relay logs.
     pub next_position: u32,
     pub flags: u16,
 }
@@ -111,9 +111,9 @@ impl EventHeader {
 /// The identifier of one transaction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionId {
-    /// UUID of the server that gave it.
+    /// The UUID of the server that assigned the GTID.
     pub sid: [u8; 16],
-    /// Empty: no tag.
+    /// The GTID's tag, or empty if it has none.
     pub tag: Vec<u8>,
     pub gno: u64,
 }
@@ -121,12 +121,12 @@ pub struct TransactionId {
 /// Where a transaction begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionStart {
-    /// Offset of its GTID event: a file cut here ends in front of the transaction.
+    /// The offset of the transaction's GTID event. Truncating the file here removes the transaction.
     pub offset: u64,
     pub id: TransactionId,
 }
 
-/// What the walker wants or found.
+/// The walker's next request for bytes, or its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Walk {
     /// Give [`BinlogWalker::feed`] exactly these bytes of the file; fewer only where the file ends.
@@ -135,7 +135,7 @@ pub enum Walk {
         length: usize,
     },
     Transaction(TransactionStart),
-    /// No whole event follows; `offset` is the end of the last whole one.
+    /// No complete event follows. `offset` is the end of the last complete one.
     End {
         offset: u64,
     },
@@ -169,7 +169,7 @@ impl BinlogWalker {
         }
     }
 
-    /// What is to be done first.
+    /// Returns the first read request.
     #[must_use]
     pub fn start(&self) -> Walk {
         Walk::Read {
@@ -178,7 +178,7 @@ impl BinlogWalker {
         }
     }
 
-    /// Goes on behind a transaction that was found.
+    /// Continues after a transaction was found.
     #[must_use]
     pub fn resume(&self) -> Walk {
         self.want()
@@ -323,8 +323,8 @@ pub fn find_transaction(
     }
 }
 
-/// CRC-32 as the writer computed it. It marks a file that is in use (and one that was, when the
-/// server was killed) by a flag in the format description, which the checksum leaves out.
+/// Computes an event's CRC-32 as the server does. The checksum excludes the format description's in-use flag, which is
+/// set while the file is open, and remains if the server is killed.
 fn checksum(content: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     let (header, body) = content.split_at(content.len().min(EVENT_HEADER_LENGTH));
@@ -353,7 +353,7 @@ fn format_has_checksums(event: &[u8]) -> Result<bool, Malformed> {
     if usize::from(reader.u8()?) != EVENT_HEADER_LENGTH {
         return Err(Malformed("event headers of an unknown length"));
     }
-    // Behind the table of lengths: one byte of algorithm, then this event's own checksum.
+    // After the table of header lengths come one byte for the algorithm, and this event's own checksum.
     match reader.rest().iter().rev().nth(CHECKSUM_LENGTH) {
         Some(0) => Ok(false),
         Some(1) => Ok(true),
@@ -407,7 +407,7 @@ fn expect_field(reader: &mut PayloadReader<'_>, number: u64) -> Result<(), Malfo
     }
 }
 
-/// As many bytes follow the first as it has trailing ones; the value is what stands above them.
+/// Reads a variable-length integer. The first byte's trailing ones count the extra bytes; higher bits hold the value.
 fn variable_unsigned(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     let first = reader.u8()?;
     let more = first.trailing_ones() as usize;
@@ -421,7 +421,7 @@ fn variable_unsigned(reader: &mut PayloadReader<'_>) -> Result<u64, Malformed> {
     Ok(high << (7 - more) | low)
 }
 
-/// The sign is the lowest bit.
+/// Reads a signed variable-length integer, whose lowest bit is the sign.
 fn variable_signed(reader: &mut PayloadReader<'_>) -> Result<i64, Malformed> {
     let raw = variable_unsigned(reader)?;
     Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())

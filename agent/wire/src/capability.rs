@@ -67,7 +67,7 @@ impl BitAnd for Capabilities {
     }
 }
 
-/// Status flags that end an answer.
+/// The server status flags in OK and EOF packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServerStatus(pub u16);
 

@@ -4,7 +4,7 @@
 
 use crate::{Malformed, PayloadReader};
 
-/// The donor answers with the lower of this and its own.
+/// Our version of the CLONE protocol. The donor answers with the lower of this and its own.
 const PROTOCOL_VERSION: u32 = 0x0102;
 const PROTOCOL_VERSION_OLDEST: u32 = 0x0100;
 const DESCRIPTOR_VERSION: u32 = 100;
@@ -17,7 +17,7 @@ const STAGE_ACKNOWLEDGED: u16 = 2;
 const FILE_ENCRYPTED: u16 = 4 | 32;
 const FILE_DELETED: u16 = 16;
 
-/// The request to send the copy.
+/// The request that makes the donor send the data.
 pub const EXECUTE: &[u8] = &[4];
 /// The last request on a connection.
 pub const EXIT: &[u8] = &[6];
@@ -26,7 +26,7 @@ pub const EXIT: &[u8] = &[6];
 pub enum Stage {
     Begun,
     Files,
-    /// Those that changed while the files were sent.
+    /// The stage that sends the pages that changed while the files were being sent.
     Pages,
     Redo,
     Done,
@@ -34,9 +34,9 @@ pub enum Stage {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct File {
-    /// Redo files are counted apart from the others.
+    /// The file's number. Redo files are numbered separately from data files.
     pub index: u32,
-    /// Empty for redo.
+    /// The file's name, which is empty for redo files.
     pub name: Vec<u8>,
     pub size: u64,
     pub space_id: u32,
@@ -45,7 +45,7 @@ pub struct File {
     pub deleted: bool,
 }
 
-/// Where the bytes of the next message belong.
+/// The file position to which the next message's data belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     pub file: u32,
@@ -57,7 +57,7 @@ pub struct Extent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Names this copy in acknowledgements.
+    /// The locator, which identifies this clone in acknowledgements.
     Locator(&'a [u8]),
     Begins {
         stage: Stage,
@@ -68,7 +68,7 @@ pub enum Answer<'a> {
         stage: Stage,
         descriptor: &'a [u8],
     },
-    /// A file of a stage that has not begun was made, renamed or deleted by DDL.
+    /// DDL created, renamed or deleted a file of a stage that has not begun.
     File(Stage, File),
     Extent(Extent),
     Data(&'a [u8]),
@@ -77,11 +77,11 @@ pub enum Answer<'a> {
         code: u32,
         message: &'a [u8],
     },
-    /// Plugins, settings, collations, signs of life.
+    /// Messages that are ignored: plugins, settings, collations and keepalives.
     Other,
 }
 
-/// The first request. Servers before 8.0.27 cannot copy during DDL, and must be told to `lock` it out.
+/// Builds the first request. Servers before 8.0.27 cannot clone during DDL, so `lock` must be set to block it.
 #[must_use]
 pub fn begin(lock: bool) -> Vec<u8> {
     let mut out = vec![1];
@@ -110,7 +110,7 @@ pub fn acknowledgement(locator: &[u8], descriptor: &[u8]) -> Vec<u8> {
 }
 
 impl<'a> Answer<'a> {
-    /// Whatever is not exactly as this module knows it is an error: a copy must not be guessed.
+    /// Parses a donor's message. Anything unexpected is an error, because guessing could corrupt the copy.
     pub fn parse(payload: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = PayloadReader::new(payload);
         Ok(match reader.u8()? {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_server_adds_is_refused() {
+    fn unknown_clone_messages_from_a_newer_server_are_refused() {
         assert!(matches!(
             Answer::parse(&message(100, 5, &[0; 40])),
             Ok(Answer::Extent(_))
@@ -242,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_descriptor_that_is_cut_is_refused(kind in 2..6_u32, fields in prop::collection::vec(0..4_u8, 0..80)) {
+        fn a_truncated_descriptor_is_refused(kind in 2..6_u32, fields in prop::collection::vec(0..4_u8, 0..80)) {
             let whole = message(100, kind, &fields);
             let _ = Answer::parse(&whole);
             prop_assert!(Answer::parse(&whole[..whole.len() - 1]).is_err());

@@ -2,7 +2,7 @@
 //!
 //! It covers all numbers up to 255 except those of UCS-2, UTF-16 and UTF-32, which clients may not use.
 
-/// The one that servers have where nobody configured another: utf8mb4_0900_ai_ci.
+/// The id of MySQL's default collation, utf8mb4_0900_ai_ci.
 pub const OF_SERVER: u8 = 255;
 
 /// Number, collation and character set.
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_in_order_and_names_agree() {
+    fn collations_are_sorted_by_id_and_named_after_their_character_sets() {
         assert!(COLLATIONS.windows(2).all(|pair| pair[0].0 < pair[1].0));
         assert!(
             COLLATIONS

@@ -5,7 +5,7 @@
 use crate::attributes;
 use crate::{Capabilities, Malformed, PayloadReader};
 
-/// Number of a command.
+/// The first byte of a command packet, which identifies the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandByte(pub u8);
 
@@ -70,12 +70,12 @@ impl CommandByte {
     }
 }
 
-/// A command that the router serves, with its arguments in place.
+/// A command that the router supports, with its arguments borrowed from the packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command<'a> {
     Quit,
     InitDb(&'a [u8]),
-    /// The text; attributes in front of it are passed over.
+    /// The SQL text, without the query attributes that precede it.
     Query(&'a [u8]),
     FieldList(&'a [u8]),
     Statistics,
@@ -160,7 +160,7 @@ impl<'a> Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// As SHOW PROCESSLIST names it.
+    /// The command's name as SHOW PROCESSLIST shows it.
     #[must_use]
     pub fn title(&self) -> &'static str {
         match self {
@@ -185,7 +185,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Its SQL text; empty where it has none.
+    /// The command's SQL text, or empty if it has none.
     #[must_use]
     pub fn text(&self) -> &'a [u8] {
         match self {
@@ -195,7 +195,7 @@ impl<'a> Command<'a> {
     }
 }
 
-/// A statement of our own, for a connection with these agreed capabilities.
+/// Encodes a COM_QUERY for one of the router's own statements, on a connection with these capabilities.
 #[must_use]
 pub fn encode_query(sql: &[u8], capabilities: Capabilities) -> Vec<u8> {
     let attributes: &[u8] = match capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_and_their_arguments() {
+    fn commands_are_parsed_with_their_arguments() {
         let cases: [(&[u8], Command<'_>); 10] = [
             (b"\x01", Command::Quit),
             (b"\x02shop@replica", Command::InitDb(b"shop@replica")),
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_behind_its_attributes() {
+    fn a_query_round_trips_with_and_without_query_attributes() {
         for capabilities in [Capabilities::NONE, Capabilities::QUERY_ATTRIBUTES] {
             let payload = encode_query(b"SELECT 1", capabilities);
             let parsed = Command::parse(&payload, capabilities);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn short_arguments_are_malformed() {
+    fn commands_with_truncated_arguments_are_malformed() {
         for payload in [
             &b""[..],
             b"\x17\x01\0\0\0",

@@ -11,15 +11,15 @@ use crate::{Capabilities, Malformed};
 
 /// Length of a frame's header.
 pub const FRAME_HEADER_LENGTH: usize = 7;
-/// So much is packed into one frame: more would only keep its reader waiting.
+/// The most data that is compressed into one frame. More would only keep the reader waiting.
 const PIECE_LENGTH_MAX: usize = 64 << 10;
-/// Shorter pieces are sent as they are, as by the server.
+/// Shorter data is sent uncompressed, as MySQL does.
 const PACKED_LENGTH_MIN: usize = 50;
-/// Levels of zstd that a client may ask for, and the one that it gets if it asks for another.
+/// The zstd levels that a client may request. Any other level is replaced by the default.
 const ZSTD_LEVELS: std::ops::RangeInclusive<u8> = 1..=22;
 const ZSTD_LEVEL_DEFAULT: u8 = 3;
 
-/// How pieces are packed.
+/// The compression algorithm of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     Zlib,
@@ -27,7 +27,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// What both sides agreed on, zlib first where they agreed on both.
+    /// The algorithm that both sides agreed on. zlib wins if they agreed on both.
     #[must_use]
     pub fn agreed(capabilities: Capabilities, zstd_level: u8) -> Option<Self> {
         if capabilities.contains(Capabilities::COMPRESS) {
@@ -68,16 +68,16 @@ impl Algorithm {
     }
 }
 
-/// What stands in one frame.
+/// One parsed frame.
 struct Frame<'a> {
     sequence: u8,
-    /// Zero where the body is not packed.
+    /// The uncompressed length, or zero if the body is not compressed.
     unpacked_length: usize,
     body: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// The one at the front of `wire`, if it is whole.
+    /// Parses the frame at the front of `wire`, if it is complete.
     fn whole(wire: &'a [u8]) -> Option<Self> {
         let (header, rest) = wire.split_first_chunk::<FRAME_HEADER_LENGTH>()?;
         let [a, b, c, sequence, d, e, f] = *header;
@@ -90,7 +90,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// How much comes out of the frame at the front of `wire`, which may be much more than it takes. `None`: it is not whole yet.
+/// The uncompressed length of the first frame in `wire`, which may far exceed its size. `None` if it is incomplete.
 #[must_use]
 pub fn plain_length(wire: &[u8]) -> Option<usize> {
     let frame = Frame::whole(wire)?;
@@ -106,7 +106,7 @@ pub struct Compression {
     algorithm: Algorithm,
     /// Sequence id of the next frame that is written.
     sequence: u8,
-    /// Sequence id behind the last frame that was read.
+    /// The sequence id after that of the last frame read.
     read: u8,
     numbers: Numbers,
 }
@@ -122,7 +122,7 @@ impl Compression {
         }
     }
 
-    /// Unpacks the frame at the front of `wire` behind what `out` holds, and returns its length. `None`: it is not whole yet.
+    /// Decompresses the first frame in `wire` and appends it to `out`. Returns the frame length, or `None` if partial.
     pub fn decode(&mut self, wire: &[u8], out: &mut Vec<u8>) -> Result<Option<usize>, Malformed> {
         let Some(Frame {
             sequence,
@@ -145,29 +145,29 @@ impl Compression {
         Ok(Some(FRAME_HEADER_LENGTH + body.len()))
     }
 
-    /// What is written from here on answers what was read: its frames count on, and its packets with them.
+    /// Starts a response: frame and packet sequence ids continue from the last frame that was read.
     pub fn begin_answer(&mut self) {
         self.sequence = self.read;
         self.numbers.next = self.sequence;
     }
 
-    /// What was written is complete in itself, as a result that others follow: packets count on from the frames.
+    /// Ends one result of several: packet sequence ids continue from the frame sequence id.
     pub fn end_result(&mut self) {
         self.numbers.next = self.sequence;
     }
 
-    /// Packs packets into frames behind what `out` holds, with sequence ids as they must be here. They may come in any pieces.
+    /// Renumbers packets and appends them to `out` as frames. The input may be split at any byte.
     pub fn encode_packets(&mut self, packets: &[u8], out: &mut Vec<u8>) {
         let mut packets = packets.to_vec();
         self.numbers.apply(&mut packets);
         self.encode(&packets, out);
     }
 
-    /// Packs `plain` into frames behind what `out` holds.
+    /// Compresses `plain` and appends the frames to `out`.
     pub fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
         for piece in plain.chunks(PIECE_LENGTH_MAX) {
             let packed = match piece.len() >= PACKED_LENGTH_MIN {
-                // Packing into memory does not fail; if it did, the piece goes as it is.
+                // Compressing into memory should not fail. If it does, the piece is sent uncompressed.
                 true => self.algorithm.pack(piece).ok(),
                 false => None,
             };
@@ -187,11 +187,11 @@ impl Compression {
     }
 }
 
-/// Gives packets other sequence ids, in whatever pieces they come.
+/// Rewrites the sequence ids of packets that may arrive split at any byte.
 #[derive(Debug, Clone, Default)]
 struct Numbers {
     next: u8,
-    /// What there is of the current header, without its sequence id.
+    /// The bytes of the current header seen so far, without its sequence id.
     header: [u8; HEADER_LENGTH - 1],
     header_length: usize,
     /// Bytes of the current packet that are still to come.
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_both_agreed_on() {
+    fn the_algorithm_follows_from_the_agreed_capabilities() {
         let cases = [
             (Capabilities::NONE, 3, None),
             (Capabilities::COMPRESS, 0, Some(Algorithm::Zlib)),
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn short_pieces_go_as_they_are_and_long_ones_packed() {
+    fn short_data_is_sent_uncompressed_and_long_data_compressed() {
         for algorithm in ALGORITHMS {
             let mut writer = Compression::new(algorithm);
             let mut wire = Vec::new();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_on_from_its_question() {
+    fn a_responses_sequence_ids_continue_from_the_requests() {
         let mut server = Compression::new(Algorithm::Zlib);
         let mut out = Vec::new();
         server
@@ -293,11 +293,11 @@ mod tests {
             .unwrap();
         server.begin_answer();
         let mut wire = Vec::new();
-        // Two packets of a result in three pieces, with numbers that do not matter.
+        // Two packets of a result, split into three pieces, with arbitrary sequence ids.
         for piece in [&b"\x01\0"[..], b"\0\x09a\x02\0\0\x0a", b"bc"] {
             server.encode_packets(piece, &mut wire);
         }
-        // The client may have asked again meanwhile.
+        // The client may already have sent its next command.
         server
             .decode(b"\x05\0\0\0\0\0\0\x01\0\0\0\x0e", &mut out)
             .unwrap();
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn lies_about_lengths_are_refused() {
+    fn a_frame_with_a_wrong_uncompressed_length_is_refused() {
         for algorithm in ALGORITHMS {
             let mut wire = Vec::new();
             Compression::new(algorithm).encode(&[b'x'; 1000], &mut wire);
@@ -323,7 +323,7 @@ mod tests {
         }
     }
 
-    /// Bytes that pack well with an even seed and hardly with an odd one.
+    /// Pseudo-random bytes that compress well with an even seed, and hardly at all with an odd one.
     fn noise(seed: u64, length: usize) -> Vec<u8> {
         let mask = if seed.is_multiple_of(2) { 3 } else { 255 };
         let mut state = seed;
@@ -340,7 +340,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
-        fn round_trip(zlib: bool, pieces in proptest::collection::vec((any::<u64>(), 0usize..200_000), 0..3)) {
+        fn compressed_data_round_trips(zlib: bool, pieces in proptest::collection::vec((any::<u64>(), 0usize..200_000), 0..3)) {
             let algorithm = ALGORITHMS[usize::from(zlib)];
             let pieces: Vec<Vec<u8>> = pieces.into_iter().map(|(seed, length)| noise(seed, length)).collect();
             let mut writer = Compression::new(algorithm);

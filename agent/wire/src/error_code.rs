@@ -22,7 +22,7 @@ pub const ERROR_DURING_COMMIT: ErrorCode = 1180;
 pub const USER_LIMIT_REACHED: ErrorCode = 1226;
 pub const SPECIFIC_ACCESS_DENIED: ErrorCode = 1227;
 pub const TOO_MANY_CONNECTIONS: ErrorCode = 1040;
-/// More than one account may have.
+/// One account has exceeded its connection limit.
 pub const TOO_MANY_USER_CONNECTIONS: ErrorCode = 1203;
 pub const TOO_BIG_SELECT: ErrorCode = 1104;
 pub const UNKNOWN_ERROR: ErrorCode = 1105;
@@ -34,7 +34,7 @@ pub const UNKNOWN_STATEMENT_HANDLER: ErrorCode = 1243;
 pub const QUERY_INTERRUPTED: ErrorCode = 1317;
 pub const SESSION_WAS_KILLED: ErrorCode = 3169;
 pub const OPTION_PREVENTS_STATEMENT: ErrorCode = 1290;
-/// Clients that get it send the statement as a text.
+/// Clients that get this error send the statement again with the text protocol.
 pub const UNSUPPORTED_PREPARED: ErrorCode = 1295;
 pub const NO_OPEN_CURSOR: ErrorCode = 1421;
 pub const BINLOG_LOGGING_IMPOSSIBLE: ErrorCode = 1598;

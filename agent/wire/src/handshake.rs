@@ -7,7 +7,7 @@ use crate::reader::{put_lenenc, put_lenenc_bytes, put_nul_bytes};
 use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
 const PROTOCOL_VERSION: u8 = 10;
-/// Length of the fixed part that a client's answer and a request for TLS share.
+/// The length of the fixed part that a handshake response and a TLS request have in common.
 const FIXED_PART_LENGTH: usize = 32;
 
 /// The server's first packet (`HandshakeV10`).
@@ -81,7 +81,7 @@ impl Greeting {
     }
 }
 
-/// The first packet of a client: either it wants TLS first, or it is the whole answer.
+/// The client's first packet: a request for TLS, or the complete handshake response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientFirst {
     /// `SSLRequest`: the TLS handshake follows; nothing may be read past this packet.
@@ -101,9 +101,9 @@ pub struct HandshakeResponse {
     pub collation: u8,
     pub user: Vec<u8>,
     pub auth_response: Vec<u8>,
-    /// Empty: none.
+    /// The initial database, or empty if there is none.
     pub database: Vec<u8>,
-    /// Empty: the client does not name its plugin.
+    /// The client's authentication plugin, or empty if it names none.
     pub auth_plugin: Vec<u8>,
     pub attributes: Vec<Attribute>,
     /// With `ZSTD_COMPRESSION`: how hard to compress, 1 to 22.
@@ -152,8 +152,7 @@ impl HandshakeResponse {
     }
 }
 
-/// Reads a client's first packet. `offered` are the server's capabilities: flags that the server did
-/// not offer are taken to be off, as the client should have done.
+/// Parses a client's first packet. `offered` are the server's capabilities; the client's other flags are ignored.
 pub fn parse_client_first(payload: &[u8], offered: Capabilities) -> Result<ClientFirst, Malformed> {
     let mut reader = PayloadReader::new(payload);
     let capabilities = Capabilities(reader.u32()?);
@@ -234,7 +233,7 @@ fn parse_attributes(reader: &mut PayloadReader<'_>) -> Result<Vec<Attribute>, Ma
     Ok(attributes)
 }
 
-/// A packet of the server while the client authenticates.
+/// A packet that the server sends during authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthPacket<'a> {
     Ok,
@@ -264,7 +263,7 @@ impl<'a> AuthPacket<'a> {
     }
 }
 
-/// Asks the client to begin again with another plugin.
+/// Encodes an AuthSwitchRequest, which makes the client restart authentication with another plugin.
 #[must_use]
 pub fn encode_auth_switch(plugin: &[u8], nonce: &Nonce) -> Vec<u8> {
     let mut out = vec![0xFE];
@@ -274,13 +273,13 @@ pub fn encode_auth_switch(plugin: &[u8], nonce: &Nonce) -> Vec<u8> {
     out
 }
 
-/// Data of the current plugin for the client.
+/// Encodes an AuthMoreData packet, which carries data of the current plugin to the client.
 #[must_use]
 pub fn encode_auth_more_data(data: &[u8]) -> Vec<u8> {
     [&[1], data].concat()
 }
 
-/// `COM_CHANGE_USER`, behind its command byte.
+/// The arguments of `COM_CHANGE_USER`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ChangeUser {
     pub user: Vec<u8>,
@@ -344,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn ssl_request_is_told_from_a_response() {
+    fn an_ssl_request_is_distinguished_from_a_handshake_response() {
         let response = HandshakeResponse {
             capabilities: Capabilities::PROTOCOL_41 | Capabilities::SSL,
             ..HandshakeResponse::default()
@@ -354,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_were_not_offered_are_off() {
+    fn capabilities_that_the_server_did_not_offer_are_cleared() {
         let response = HandshakeResponse {
             capabilities: Capabilities::PROTOCOL_41
                 | Capabilities::SECURE_CONNECTION
@@ -371,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_of_a_proof_is_written_as_it_is_read() {
+    fn the_auth_response_round_trips_in_each_length_encoding() {
         let short = Capabilities::SECURE_CONNECTION;
         let long = short | Capabilities::PLUGIN_AUTH_LENENC_CLIENT_DATA;
         for (flags, length) in [(Capabilities::NONE, 8), (short, 255), (long, 256)] {
@@ -402,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn change_user_with_and_without_its_tail() {
+    fn change_user_is_parsed_with_and_without_its_optional_fields() {
         let short = ChangeUser::parse(b"app\0\x02xydb\0").unwrap();
         assert_eq!(
             (short.user, short.auth_response, short.database),

@@ -5,7 +5,7 @@ use crate::packet::{HEADER_LENGTH, Header};
 use crate::scanner::{Answer, Event, ResponseScanner};
 use crate::{Capabilities, Malformed, PayloadReader, ServerStatus};
 
-/// An EOF packet has its first byte and the warnings before its status.
+/// The offset of the status in an EOF packet, after the first byte and the warning count.
 const EOF_STATUS_OFFSET: usize = 3;
 
 #[derive(Debug)]
@@ -13,10 +13,10 @@ pub struct Joiner {
     capabilities: Capabilities,
     scanner: ResponseScanner,
     is_last: bool,
-    /// Bytes that the scanner wants to see again.
+    /// Bytes that the scanner has not consumed yet, and must be fed again.
     waiting: Vec<u8>,
     sequence: u8,
-    /// What is still to come of the current packet.
+    /// The number of bytes of the current packet that are still to come.
     remaining: usize,
 }
 
@@ -34,13 +34,13 @@ impl Joiner {
         }
     }
 
-    /// Before the answer to each statement.
+    /// Call this before the response to each statement.
     pub fn begin(&mut self, is_last: bool) {
         self.scanner = ResponseScanner::new(Answer::Results, self.capabilities);
         self.is_last = is_last;
     }
 
-    /// Whether the last statement has succeeded. An error ends the whole answer.
+    /// Whether the latest statement succeeded. An error ends the whole response.
     #[must_use]
     pub fn goes_on(&self) -> bool {
         self.scanner.is_done() && self.scanner.summary().error.is_none()
@@ -87,7 +87,7 @@ mod tests {
     use crate::result_set::{Column, TextResult};
 
     #[test]
-    fn two_answers_become_one_wherever_they_are_cut() {
+    fn two_responses_are_joined_however_their_bytes_are_split() {
         let result = TextResult {
             columns: vec![Column::text(b"a")],
             rows: vec![vec![Some(vec![7; 70_000])], vec![None]],

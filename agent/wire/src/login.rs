@@ -8,16 +8,16 @@ use crate::{
     handshake::AuthPacket,
 };
 
-/// Packets of the authentication exchange: OK comes after five at the latest.
+/// The most packets accepted during authentication. A server normally sends OK within five.
 const PACKETS_MAX: usize = 8;
 
-/// Why a login cannot go on.
+/// Why a login failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LoginError {
-    /// The server's error packet.
+    /// The server sent an error packet.
     #[error("refused")]
     Refused,
-    /// Also in place of a refusal: for a user whom it does not know, a server names any plugin that it has.
+    /// The server asked for an unsupported plugin. This may mean an unknown user, for whom a server picks any plugin.
     #[error("the server asks for an unknown authentication plugin")]
     Plugin,
     #[error("{0}")]
@@ -33,19 +33,19 @@ impl From<Malformed> for LoginError {
 /// What the client does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next<'a> {
-    /// It is logged in.
+    /// The login has succeeded.
     Done,
-    /// Another packet of the server follows.
+    /// Wait for another packet from the server.
     Wait,
     Send(Vec<u8>),
-    /// Sends `plain` as the owner of the public key, in PEM, alone can read it (RSA-OAEP with SHA-1).
+    /// Encrypt `plain` with the PEM public key `key` (RSA-OAEP with SHA-1), and send it.
     SendEncrypted {
         key: &'a [u8],
         plain: Vec<u8>,
     },
 }
 
-/// A login under way, behind the server's greeting and the client's answer to it.
+/// A login in progress, after the server's greeting and the client's handshake response.
 pub struct Login<'a> {
     password: &'a [u8],
     nonce: Nonce,
@@ -53,7 +53,7 @@ pub struct Login<'a> {
 }
 
 impl<'a> Login<'a> {
-    /// With the challenge of the greeting.
+    /// `nonce` is the challenge from the server's greeting.
     #[must_use]
     pub fn new(password: &'a [u8], nonce: Nonce) -> Self {
         Self {
@@ -63,7 +63,7 @@ impl<'a> Login<'a> {
         }
     }
 
-    /// Proof of the password for the plugin; none for one that is not known.
+    /// The scrambled password for this plugin, or `None` if the plugin is unknown.
     #[must_use]
     pub fn proof(&self, plugin: &[u8]) -> Option<Vec<u8>> {
         match plugin {
@@ -73,7 +73,7 @@ impl<'a> Login<'a> {
         }
     }
 
-    /// Takes the server's next packet. `is_private`: nobody but the server reads what is sent.
+    /// Handles the server's next packet. `is_private` means that only the server can read the connection.
     pub fn take<'p>(
         &mut self,
         payload: &'p [u8],
@@ -116,7 +116,7 @@ mod tests {
     const NONCE: Nonce = [7; 20];
 
     #[test]
-    fn the_password_leaves_in_clear_only_where_nobody_listens() {
+    fn the_password_is_sent_in_clear_text_only_on_a_private_connection() {
         let needed = [1, auth::FULL_AUTH_NEEDED];
         let mut login = Login::new(b"secret", NONCE);
         assert_eq!(
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn another_plugin_has_another_challenge() {
+    fn an_auth_switch_uses_the_new_nonce_and_an_unknown_plugin_fails() {
         let mut login = Login::new(b"secret", NONCE);
         let other = [9; 20];
         let switch = crate::handshake::encode_auth_switch(auth::NATIVE_PLUGIN, &other);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_an_end_is_left() {
+    fn a_login_fails_if_the_server_sends_too_many_packets() {
         let mut login = Login::new(b"", NONCE);
         let again = [1, auth::FAST_AUTH_OK];
         for _ in 0..PACKETS_MAX {

@@ -9,7 +9,7 @@ pub const HEADER_LENGTH: usize = 4;
 /// Longest payload of one packet; a payload of this length is continued by the next packet.
 pub const PAYLOAD_LENGTH_MAX: usize = 0xFF_FFFF;
 
-/// A peer's frames that cannot be accepted.
+/// Why a peer's packet framing was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
     #[error("payload of more than {limit_bytes} bytes")]
@@ -34,7 +34,7 @@ impl Header {
         Some(Self { length, sequence })
     }
 
-    /// `None`: no packet is so long. With a shorter length a peer would take the rest for packets of their own.
+    /// Returns `None` if the length does not fit. A truncated length would make the peer parse the rest as packets.
     #[must_use]
     pub fn to_bytes(self) -> Option<[u8; HEADER_LENGTH]> {
         let length = u32::try_from(self.length).ok()?;
@@ -59,15 +59,15 @@ pub struct Whole {
 }
 
 impl Whole {
-    /// Is it one packet, so that its payload lies in one piece behind its header?
+    /// Whether this is a single packet, so that its payload is contiguous after the header.
     #[must_use]
     pub fn is_single(&self) -> bool {
         self.wire_length == self.payload_length + HEADER_LENGTH
     }
 }
 
-/// Finds the logical payload at the front of `buffer`. `Ok(None)`: not whole yet. The limit is
-/// checked on announced lengths, so an oversized payload is refused before it is received.
+/// Finds the logical payload at the front of `buffer`, or `Ok(None)` if it is incomplete. The limit is checked against
+/// the announced lengths, so an oversized payload is refused before it is received.
 pub fn whole(buffer: &[u8], limit_bytes: usize) -> Result<Option<Whole>, FrameError> {
     let Some(first) = Header::peek(buffer) else {
         return Ok(None);
@@ -125,7 +125,7 @@ pub fn join_payload(wire: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// Puts `bytes` at this offset of `wire`, which holds a single packet. `false`: it would not be a single one any more, and stays as it is.
+/// Inserts `bytes` at this offset of the single packet in `wire`. Returns false, unchanged, if it would no longer fit.
 pub fn insert(wire: &mut Vec<u8>, at: usize, bytes: &[u8]) -> bool {
     let length = (wire.len() + bytes.len()).saturating_sub(HEADER_LENGTH);
     let header = Header::peek(wire).filter(|_| length < PAYLOAD_LENGTH_MAX);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn continuation_at_the_boundary() {
+    fn a_payload_is_split_into_packets_at_the_16_mib_boundary() {
         for (length, packets) in [
             (0, 1),
             (1, 1),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn oversize_is_refused_by_its_announcement() {
+    fn an_oversized_packet_is_refused_from_its_header_alone() {
         let header = Header {
             length: 1000,
             sequence: 0,
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_in_leaves_one_packet() {
+    fn insert_succeeds_only_if_the_result_fits_in_one_packet() {
         for (length, more, fits) in [
             (0, 3, true),
             (PAYLOAD_LENGTH_MAX - 4, 3, true),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing() {
+    fn missing_counts_the_bytes_needed_to_complete_a_packet() {
         for (buffer, expected) in [
             (&b""[..], 4),
             (b"\x02", 3),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn continuation_must_count_on() {
+    fn a_continuation_packet_with_a_wrong_sequence_id_is_refused() {
         let mut wire = Vec::new();
         put_packet(&mut wire, 0, &vec![7; PAYLOAD_LENGTH_MAX]);
         let last = wire.len() - 1;

@@ -21,7 +21,7 @@ pub struct PrepareOk {
     pub columns: u16,
     pub parameters: u16,
     pub warnings: u16,
-    /// Definitions of parameters and columns follow. A client may do without them (`OPTIONAL_RESULTSET_METADATA`).
+    /// Whether parameter and column definitions follow. A client may turn them off (`OPTIONAL_RESULTSET_METADATA`).
     pub has_definitions: bool,
 }
 
@@ -63,7 +63,7 @@ impl PrepareOk {
     }
 }
 
-/// Puts another statement id into `payload`, in place: a command that names a statement, or PREPARE_OK.
+/// Overwrites the statement id in `payload`, which is a PREPARE_OK or a command that names a statement.
 pub fn replace_statement_id(payload: &mut [u8], statement_id: u32) -> Result<(), Malformed> {
     let place = payload
         .get_mut(STATEMENT_ID_OFFSET..)
@@ -73,27 +73,27 @@ pub fn replace_statement_id(payload: &mut [u8], statement_id: u32) -> Result<(),
     Ok(())
 }
 
-/// Flag of a COM_STMT_EXECUTE: values may follow though the statement has no parameter. Not one of the cursor's flags. With
-/// parameters the count is there for every client that knows attributes, as MySQL 9.7 demands, flag or not.
+/// A COM_STMT_EXECUTE flag, unrelated to cursors: values may follow although the statement has no parameters. With
+/// parameters, every client that supports attributes sends the count even without it, as MySQL 9.7 requires.
 pub const PARAMETER_COUNT_AVAILABLE: u8 = 8;
 
-/// What follows the iteration count of a COM_STMT_EXECUTE, cut into its parts.
+/// The parts of a COM_STMT_EXECUTE that follow the iteration count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Parameters<'a> {
-    /// Values that follow: the statement's own and its query attributes.
+    /// The number of values: the statement's parameters plus its query attributes.
     pub count: u16,
-    /// How many there are, as it was written; empty where it was not.
+    /// The count as it was encoded in the packet, or empty if it was absent.
     written_count: &'a [u8],
     nulls: &'a [u8],
-    /// Types, with names where the client sends names. Only the first execution after a PREPARE must carry them, so a
-    /// statement prepared anew elsewhere needs them repeated.
+    /// The types, with names if the client sends them. Only the first execution after a PREPARE must carry them, so
+    /// they must be repeated for a statement that is prepared again on another connection.
     pub types: Option<&'a [u8]>,
     values: &'a [u8],
 }
 
 impl<'a> Parameters<'a> {
-    /// Reads `bytes` behind the iteration count. `None`: no values follow. `prepared` is how many the statement has, and
-    /// `flags` and `capabilities` are those of the command and of its client.
+    /// Parses the bytes after the iteration count, or returns `None` if no values follow. `prepared` is the statement's
+    /// number of parameters, `flags` are the command's, and `capabilities` the client's.
     pub fn parse(
         bytes: &'a [u8],
         prepared: u16,
@@ -116,7 +116,7 @@ impl<'a> Parameters<'a> {
         let types = match reader.u8()? {
             0 => None,
             1 => Some(take_types(&mut reader, count, are_named)?),
-            // Servers take types for anything but 0, and nobody sends it.
+            // Servers treat any non-zero value like 1, but no client sends one.
             _ => {
                 return Err(Malformed(
                     "the flag for new parameter types is neither 0 nor 1",
@@ -132,8 +132,8 @@ impl<'a> Parameters<'a> {
         }))
     }
 
-    /// Where the value of the query attribute `name` stands in the bytes that were read. `types` are those with names that this
-    /// execution carries, or an earlier one did. Values that were sent as long data must not be among them.
+    /// Returns the byte range of the query attribute `name` in the parsed bytes. `types` are the named types from this
+    /// or an earlier execution. No value may have been sent as long data.
     pub fn find(&self, name: &[u8], types: &[u8]) -> Result<Option<Range<usize>>, Malformed> {
         let mut values = PayloadReader::new(self.values);
         let value = take_values(&mut values, types, self.nulls, self.count, name)?;
@@ -142,8 +142,8 @@ impl<'a> Parameters<'a> {
         Ok(value.map(|value| start + value.start..start + value.end))
     }
 
-    /// The values of a statement with so many parameters of its own; `types` are those of this execution or of an earlier one, `long` what
-    /// came before it, by the parameter's number.
+    /// Decodes the statement's `prepared` parameters. `types` come from this or an earlier execution, and `long` has
+    /// the long data that was sent before, by parameter number.
     pub fn values(
         &self,
         prepared: u16,
@@ -155,7 +155,7 @@ impl<'a> Parameters<'a> {
         values::read(self.values, types, self.nulls, prepared, are_named, long)
     }
 
-    /// The same with `types` in their place.
+    /// Encodes the parameters again, with `types` included.
     #[must_use]
     pub fn with_types(&self, types: &[u8]) -> Vec<u8> {
         [self.written_count, self.nulls, &[1], types, self.values].concat()
@@ -184,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn types_are_found_and_put_back() {
+    fn parameter_types_are_parsed_and_can_be_reinserted() {
         const NAMED: Capabilities = Capabilities::QUERY_ATTRIBUTES;
         const PLAIN: Capabilities = Capabilities::NONE;
         /// Capabilities, flags, parameters of the statement, the count as written, types.
         type Case = (Capabilities, u8, u16, &'static [u8], &'static [u8]);
         let cases: [Case; 4] = [
             (PLAIN, 0, 2, b"", b"\x03\0\xfd\0"),
-            // The flag means nothing to a client without attributes.
+            // The flag is ignored for a client that does not support query attributes.
             (PLAIN, PARAMETER_COUNT_AVAILABLE, 2, b"", b"\x03\0\xfd\0"),
             (NAMED, 0, 2, b"\x02", b"\x03\0\0\xfd\0\x01n"),
             (

@@ -7,7 +7,7 @@ use crate::Malformed;
 
 const TEXT_SIGNATURE: &[u8] = b"PROXY ";
 const BINARY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The protocol's own limit, with the line's end.
+/// The maximum length of a version 1 header, including the line ending, as the protocol defines it.
 const TEXT_LENGTH_MAX: usize = 107;
 /// The signature, the command, the address family, and the length of the rest.
 const BINARY_HEAD_LENGTH: usize = 16;
@@ -16,7 +16,7 @@ pub const LENGTH_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// None: the proxy connects for itself, as in a health check, or its client has no IP address.
+    /// The client's address. `None` if it has no IP address, or for the proxy's own connections, such as health checks.
     pub client: Option<SocketAddr>,
     pub length: usize,
 }
@@ -82,7 +82,7 @@ fn binary(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
     };
     let short = Malformed("the header is too short for its addresses");
     let client = match (command, family) {
-        // Unspecified, or a Unix socket.
+        // The address family is unspecified, or is a Unix socket.
         (LOCAL, _) | (_, 0x00 | 0x31) => None,
         (_, 0x11) => Some(source::<4, Ipv4Addr>(body).ok_or(short)?),
         (_, 0x21) => Some(source::<16, Ipv6Addr>(body).ok_or(short)?),
@@ -91,7 +91,7 @@ fn binary(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
     Ok(Some(Header { client, length }))
 }
 
-/// Both addresses come first, then both ports.
+/// Reads the source address. The body has both addresses first, then both ports.
 fn source<const N: usize, A: From<[u8; N]> + Into<IpAddr>>(body: &[u8]) -> Option<SocketAddr> {
     let address: IpAddr = A::from(*body.first_chunk::<N>()?).into();
     let &[high, low, _, _] = body.get(2 * N..)?.first_chunk::<4>()?;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read_when_its_last_byte_has_come() {
+    fn a_proxy_header_is_parsed_only_once_it_is_complete() {
         let four = [192, 0, 2, 7, 10, 0, 0, 1, 0x30, 0x39, 0, 80];
         let with_extension = [&four[..], &[0x04, 0, 2, 0, 0]].concat();
         let six: Ipv6Addr = "2001:db8::7".parse().unwrap();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn invalid_proxy_headers_are_refused() {
         for bytes in [
             b"GET / HTTP/1.1".to_vec(),
             b"PROXY \r\n".to_vec(),

@@ -4,7 +4,7 @@
 
 use thiserror::Error;
 
-/// A payload that does not say what its place in the protocol demands.
+/// The error for a payload that violates the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("malformed packet: {0}")]
 pub struct Malformed(pub &'static str);
@@ -26,7 +26,7 @@ impl<'a> PayloadReader<'a> {
         self.bytes.is_empty()
     }
 
-    /// What is left, without consuming it.
+    /// Returns the remaining bytes without consuming them.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
@@ -80,7 +80,7 @@ impl<'a> PayloadReader<'a> {
         }
     }
 
-    /// A string behind its length-encoded length.
+    /// Reads a string that is prefixed with its length-encoded length.
     pub fn lenenc_bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.lenenc()?;
         self.take(usize::try_from(length).map_err(|_| Malformed("length out of range"))?)
@@ -131,7 +131,7 @@ pub fn put_lenenc(out: &mut Vec<u8>, value: u64) {
     }
 }
 
-/// Appends a string behind its length-encoded length.
+/// Appends a string, prefixed with its length-encoded length.
 pub fn put_lenenc_bytes(out: &mut Vec<u8>, text: &[u8]) {
     put_lenenc(out, text.len() as u64);
     out.extend_from_slice(text);
@@ -153,7 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn lenenc_boundaries() {
+    fn length_encoded_integers_round_trip_at_each_size_boundary() {
         for (value, length) in [
             (0u64, 1),
             (0xFA, 1),
@@ -174,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn null_is_not_an_integer() {
+    fn the_bytes_0xfb_and_0xff_are_not_length_encoded_integers() {
         assert!(PayloadReader::new(&[0xFB]).lenenc().is_err());
         assert!(PayloadReader::new(&[0xFF]).lenenc().is_err());
     }
 
     #[test]
-    fn nul_inside_text_cuts_it() {
+    fn put_nul_bytes_truncates_text_at_an_embedded_nul() {
         let mut out = Vec::new();
         put_nul_bytes(&mut out, b"a\0b");
         assert_eq!(out, b"a\0");
@@ -195,7 +195,7 @@ mod tests {
         }
 
         #[test]
-        fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64), count in 0usize..80) {
+        fn reading_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64), count in 0usize..80) {
             let mut reader = PayloadReader::new(&bytes);
             let _ = reader.lenenc_bytes();
             let _ = reader.nul_bytes();

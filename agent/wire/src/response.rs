@@ -11,7 +11,7 @@ pub const EOF_BYTE: u8 = 0xFE;
 pub const ERR_BYTE: u8 = 0xFF;
 pub const LOCAL_INFILE_BYTE: u8 = 0xFB;
 
-/// Definitions of columns do not follow: the session switched them off, and its client is able to do without
+/// Means that no column definitions follow, because the session turned them off and its client supports that
 /// (`OPTIONAL_RESULTSET_METADATA`).
 pub const METADATA_NONE: u8 = 0;
 pub const METADATA_FULL: u8 = 1;
@@ -40,7 +40,7 @@ pub struct OkPacket<'a> {
 }
 
 impl<'a> OkPacket<'a> {
-    /// Reads the packet behind its first byte; the sender's capabilities decide its shape.
+    /// Parses an OK packet. Its layout depends on the sender's capabilities.
     pub fn parse(payload: &'a [u8], capabilities: Capabilities) -> Result<Self, Malformed> {
         let mut reader = PayloadReader::new(payload);
         if !matches!(reader.u8()?, OK_BYTE | EOF_BYTE) {
@@ -57,7 +57,7 @@ impl<'a> OkPacket<'a> {
             warnings,
             ..Self::default()
         };
-        // The server writes the info behind its length whether or not it tracks the session.
+        // The server prefixes the info with its length, whether or not session tracking is on.
         if !reader.is_empty() {
             let rest = reader.rest();
             ok.info = match reader.lenenc_bytes() {
@@ -74,7 +74,7 @@ impl<'a> OkPacket<'a> {
         Ok(ok)
     }
 
-    /// Appends the payload, with `first` as its first byte: [`OK_BYTE`], or [`EOF_BYTE`] behind rows.
+    /// Appends the payload, with `first` as its first byte: [`OK_BYTE`], or [`EOF_BYTE`] after rows.
     pub fn put(&self, out: &mut Vec<u8>, first: u8, capabilities: Capabilities) {
         let tracked =
             capabilities.contains(Capabilities::SESSION_TRACK) && !self.session_state.is_empty();
@@ -97,7 +97,7 @@ impl<'a> OkPacket<'a> {
     }
 }
 
-/// An EOF packet of old clients.
+/// An EOF packet, as sent to clients without `DEPRECATE_EOF`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EofPacket {
     pub warnings: u16,
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn tracker_data_is_dropped_for_clients_without_it() {
+    fn session_state_is_omitted_for_clients_without_session_tracking() {
         let state = [1, 2, 3];
         let ok = OkPacket {
             status: ServerStatus::AUTOCOMMIT.with(ServerStatus::SESSION_STATE_CHANGED),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn err_with_and_without_its_state() {
+    fn an_err_packet_is_parsed_with_and_without_its_sqlstate() {
         let with = ErrPacket::parse(b"\xff\x15\x04#28000denied").unwrap();
         assert_eq!(
             with,

@@ -20,24 +20,24 @@ const ENUM_FLAG: u16 = 1 << 8;
 const SET_FLAG: u16 = 1 << 11;
 /// NULL in a text row.
 const NULL_BYTE: u8 = 0xFB;
-/// Columns that a result of a server may have.
+/// The most columns that a server's result may have.
 const COLUMNS_MAX: u64 = 4096;
-/// Length of the fixed fields behind the names of a column definition.
+/// The length of the fixed fields that follow the names in a column definition.
 const FIXED_FIELDS_LENGTH: u8 = 12;
 
-/// A column of a local answer.
+/// A column of a result that the router produces itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
     pub name: Vec<u8>,
     pub kind: u8,
-    /// Its values are bytes and no characters.
+    /// Whether the values are bytes instead of characters.
     pub is_binary: bool,
-    /// ENUM or SET, which have the type of any CHAR.
+    /// Whether the column is an ENUM or SET, which have the same type number as CHAR.
     pub has_members: bool,
     pub is_unsigned: bool,
-    /// The most bytes of a value in the text protocol.
+    /// The maximum length of a value in the text protocol, in bytes.
     pub length: u32,
-    /// Digits behind the point, of numbers and of seconds.
+    /// The number of digits after the decimal point, for numbers and fractional seconds.
     pub decimals: u8,
 }
 
@@ -89,7 +89,7 @@ impl Column {
     }
 }
 
-/// A whole small result.
+/// A complete small result set, held in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TextResult {
     pub columns: Vec<Column>,
@@ -140,8 +140,8 @@ impl TextResult {
         put_packet(out, next, &payload)
     }
 
-    /// Reads the packets of one text result of a server with the given capabilities. Columns without definitions are texts
-    /// without a name. Not for payloads of 16 MiB and more: the router never asks for such.
+    /// Parses one text result from a server with these capabilities. Columns without definitions become unnamed text
+    /// columns. Payloads of 16 MiB or more are unsupported, because the router never asks for them.
     pub fn parse(wire: &[u8], capabilities: Capabilities) -> Result<Self, Malformed> {
         let mut packets = Payloads { rest: wire };
         let (count, has_definitions) = read_column_count(packets.next_payload()?, capabilities)?;

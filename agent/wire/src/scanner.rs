@@ -16,8 +16,8 @@ use crate::{Capabilities, Malformed, ServerStatus};
 /// A packet that begins with 0xFE is an EOF only when shorter than this.
 const EOF_LENGTH_BELOW: usize = 9;
 
-/// Rows and column definitions up to this length are passed over whole, so that an answer that breaks off can be ended by an error
-/// behind what was sent on. Bytes of payload.
+/// Rows and column definitions with at most this many payload bytes are consumed only when complete, so that an error
+/// packet can still be appended if the response breaks off.
 pub const WHOLE_LENGTH_MAX: usize = 64 << 10;
 
 /// What kind of answer a command has.
@@ -29,13 +29,13 @@ pub enum Answer {
     Results,
     /// STMT_PREPARE.
     Prepare,
-    /// STMT_FETCH and FIELD_LIST: rows, or what looks like rows, up to their end.
+    /// STMT_FETCH and FIELD_LIST: rows, or packets that look like rows, up to the end marker.
     Rows,
     /// STATISTICS: one packet of text.
     Text,
 }
 
-/// A packet that says something, with what it says.
+/// A packet that the caller needs to know about, with its parsed contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event<'a> {
     /// OK of a statement without rows, or (`DEPRECATE_EOF`) the end of rows.
@@ -47,17 +47,17 @@ pub enum Event<'a> {
     Eof(EofPacket),
     Err(ErrPacket<'a>),
     Prepared(PrepareOk),
-    /// The server wants a file of the client. It is not the end of the answer, but nothing more comes until the client has
-    /// sent it (`upload`).
+    /// The server requests a file from the client. The response is not finished, but nothing more arrives until the
+    /// client has sent the file (`upload`).
     LocalInfile,
 }
 
 /// What one call of [`ResponseScanner::feed`] found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScanStep<'a> {
-    /// Bytes that were understood and may be sent on. The rest must be fed again, with more.
+    /// The number of bytes that were scanned and may be forwarded. The rest must be fed again, with more data.
     pub consumed: usize,
-    /// The packet that ends at `consumed`, if it says something.
+    /// The packet that ends at `consumed`, unless it is only row or column data.
     pub event: Option<Event<'a>>,
     /// Wire length of that packet, header included.
     pub event_length: usize,
@@ -65,7 +65,7 @@ pub struct ScanStep<'a> {
     pub done: bool,
 }
 
-/// What an answer said up to now.
+/// A summary of the response so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Summary {
     pub status: ServerStatus,
@@ -73,11 +73,11 @@ pub struct Summary {
     pub affected_rows: u64,
     pub last_insert_id: u64,
     pub error: Option<ErrorCode>,
-    /// Finished results: sets of rows and OKs.
+    /// The number of finished results, counting result sets and OKs.
     pub results: u32,
     /// Did a result have columns?
     pub has_rows: bool,
-    /// Rows of all its results.
+    /// The total number of rows in all results.
     pub rows: u64,
 }
 
@@ -87,7 +87,7 @@ enum State {
     First,
     Prepare,
     Text,
-    /// So many packets to pass over, then the given state.
+    /// This many column definitions remain to be skipped.
     Columns(u64),
     ColumnsEof,
     Definitions(u64),
@@ -95,19 +95,20 @@ enum State {
     Done,
 }
 
-/// Follows one answer.
+/// Tracks one response, to find its end.
 #[derive(Debug, Clone)]
 pub struct ResponseScanner {
     state: State,
-    /// The server's agreed capabilities: they decide the shape of OK and the ends of rows.
+    /// The capabilities agreed with the server, which determine the format of OK packets and of the end of rows.
     capabilities: Capabilities,
     /// Bytes of the current packet that are still to come.
     remaining: usize,
-    /// The current packet is continued: the next header has no first byte to look at.
+    /// Whether the next packet continues the current payload, so that its first byte has no special meaning.
     continued: bool,
     /// Sequence id of the packet that would follow the last one seen.
     next_sequence: u8,
-    /// The rows are the OUT parameters of a CALL: the EOF behind them does not say that more follows, the one before them does.
+    /// Whether the rows are a CALL's OUT parameters. Only the EOF before them has the more-results flag, not the one
+    /// after.
     is_out_parameters: bool,
     summary: Summary,
 }
@@ -138,7 +139,7 @@ impl ResponseScanner {
         &self.summary
     }
 
-    /// Where an answer broke off at a packet's end: the sequence id that an error put there must carry.
+    /// If the scanner is at a packet boundary, returns the sequence id for an error packet inserted there.
     #[must_use]
     pub fn boundary(&self) -> Option<u8> {
         (self.remaining == 0 && !self.continued).then_some(self.next_sequence)
@@ -150,18 +151,18 @@ impl ResponseScanner {
         self.next_sequence
     }
 
-    /// The client has sent packets of its own: the next one of the server, or an error in its place, has this sequence id.
+    /// Sets the sequence id of the server's next packet, or of an error in its place, after the client sent packets.
     pub fn go_on_at(&mut self, sequence: u8) {
         self.next_sequence = sequence;
     }
 
-    /// Is the whole answer behind us?
+    /// Whether the whole response has been scanned.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.state == State::Done && self.remaining == 0 && !self.continued
     }
 
-    /// Goes on to the next packet that says something, the end of the answer, or the end of `bytes`.
+    /// Scans up to the next event, the end of the response, or the end of `bytes`.
     pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<ScanStep<'a>, Malformed> {
         let mut position = 0;
         loop {
@@ -233,7 +234,7 @@ impl ResponseScanner {
         self.continued = header.length == PAYLOAD_LENGTH_MAX;
     }
 
-    /// May the packet be passed over unseen?
+    /// Whether the packet is plain data that can be skipped without parsing.
     fn is_data(&self, first: u8, length: usize) -> bool {
         match self.state {
             State::Rows => match first {
@@ -334,7 +335,7 @@ impl ResponseScanner {
     ) -> Result<Event<'a>, Malformed> {
         let ok = OkPacket::parse(payload, self.capabilities)?;
         self.summary.affected_rows = ok.affected_rows;
-        // Those behind it that made none leave it as it is.
+        // A later statement that generated no insert id does not clear the earlier one.
         if ok.last_insert_id != 0 {
             self.summary.last_insert_id = ok.last_insert_id;
         }

@@ -4,7 +4,7 @@
 
 use crate::{Malformed, PayloadReader};
 
-/// One thing that changed.
+/// One change of session state that the server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionChange<'a> {
     SystemVariable {
@@ -21,7 +21,7 @@ pub enum SessionChange<'a> {
     Unknown(u8),
 }
 
-/// Eight letters that describe the transaction (`session_track_transaction_info`).
+/// The eight characters that describe the transaction state (`session_track_transaction_info`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionState(pub [u8; 8]);
 
@@ -62,7 +62,7 @@ impl<'a> SessionChanges<'a> {
                 value: data.lenenc_bytes()?,
             },
             1 => SessionChange::Schema(data.lenenc_bytes()?),
-            // Unlike the others it has no length of its own within the item.
+            // Unlike in the other items, this value has no length prefix.
             2 => SessionChange::StateChanged(data.rest() == b"1"),
             3 => {
                 data.u8()?;
@@ -96,7 +96,7 @@ impl<'a> Iterator for SessionChanges<'a> {
     }
 }
 
-/// The items that somebody wants. `None`: that is all of them, or they are malformed.
+/// Returns only the items that `is_wanted` accepts. Returns `None` if that is all of them, or if they are malformed.
 #[must_use]
 pub fn wanted(
     session_state: &[u8],
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_wants_is_left_out() {
+    fn unwanted_session_tracker_items_are_removed() {
         let schema = b"\x01\x05\x04shop";
         let gtids = b"\x03\x05\x00\x03a:7";
         let with = [&schema[..], gtids, schema].concat();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn items_in_order() {
+    fn session_tracker_items_are_parsed_in_order() {
         let mut block = vec![0, 15, 10];
         block.extend_from_slice(b"autocommit\x03OFF");
         block.extend_from_slice(b"\x01\x05\x04shop\x02\x011\x03\x04\x00\x02a:");

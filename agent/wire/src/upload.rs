@@ -5,19 +5,19 @@
 
 use crate::packet::{HEADER_LENGTH, Header, PAYLOAD_LENGTH_MAX};
 
-/// Follows one file.
+/// Tracks the packets of one uploaded file, to find its end.
 #[derive(Debug, Clone)]
 pub struct UploadScanner {
     /// Bytes of the current packet that are still to come.
     remaining: usize,
-    /// The current packet is continued: an empty one behind it is its end, not the end of the file.
+    /// Whether the payload continues in the next packet. If so, an empty packet ends the payload and not the file.
     continued: bool,
     is_done: bool,
     next_sequence: u8,
 }
 
 impl UploadScanner {
-    /// A file whose first packet has this sequence id.
+    /// Starts scanning a file whose first packet gets this sequence id.
     #[must_use]
     pub fn new(sequence: u8) -> Self {
         Self {
@@ -28,7 +28,7 @@ impl UploadScanner {
         }
     }
 
-    /// Goes on to the end of the file or of `bytes`; returns how many of them were understood.
+    /// Scans and renumbers packets up to the end of the file or of `bytes`. Returns the number of bytes consumed.
     pub fn feed(&mut self, bytes: &mut [u8]) -> usize {
         let mut position = 0;
         while !self.is_done {
@@ -53,13 +53,13 @@ impl UploadScanner {
         position
     }
 
-    /// Is the whole file behind us?
+    /// Whether the whole file has been scanned.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// The sequence id of the packet that answers it.
+    /// The sequence id of the server's reply to the file.
     #[must_use]
     pub fn reply_sequence(&self) -> u8 {
         self.next_sequence
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_packet_ends_it_and_an_empty_continuation_does_not() {
+    fn an_empty_packet_ends_the_upload_but_an_empty_continuation_does_not() {
         let pieces = [3, PAYLOAD_LENGTH_MAX, 5, 0];
         let wire = file(200, &pieces);
         let mut behind = [&wire[..], b"\x01\0\0\0\x0e"].concat();
@@ -95,7 +95,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_do_not_matter(
+        fn an_upload_is_scanned_correctly_however_its_bytes_are_split(
             mut pieces in proptest::collection::vec(1usize..2000, 0..20),
             cuts in proptest::collection::vec(1usize..700, 1..200),
         ) {

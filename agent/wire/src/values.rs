@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::attributes::take_value;
 use crate::{Malformed, PayloadReader};
 
-/// The only flag of a type; all other bits belong to it.
+/// The only flag in a parameter type. All other bits are the type number.
 const UNSIGNED: u16 = 1 << 15;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -14,9 +14,9 @@ pub enum Value {
     Signed(i64),
     Unsigned(u64),
     Float(f64),
-    /// Exact, as digits.
+    /// An exact decimal number, as text.
     Decimal(Vec<u8>),
-    /// In the character set of the client.
+    /// A string in the client's character set.
     Text(Vec<u8>),
     Bytes(Vec<u8>),
     Json(Vec<u8>),
@@ -28,7 +28,7 @@ pub enum Value {
     DateTime(String),
 }
 
-/// Reads the first `count` values. `types` has a name behind each type where `are_named`. What came as long data is not among the values.
+/// Reads the first `count` values. If `are_named`, a name follows each type. Long data comes from `long`, not `values`.
 pub(crate) fn read(
     values: &[u8],
     types: &[u8],
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_by_their_types() {
+    fn binary_parameters_are_decoded_according_to_their_types() {
         let long = BTreeMap::from([(5, b"long".to_vec())]);
         let types: Vec<u8> = [0x8001_u16, 8, 253, 12, 11, 252, 5, 6]
             .iter()

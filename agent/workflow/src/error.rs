@@ -1,4 +1,4 @@
-//! Sorts errors into those that pass by themselves and those that stop a workflow until an operator acts.
+//! Classifies errors as temporary, or as stopping the workflow until an operator acts.
 
 use vt_backup::BackupError;
 use vt_client::ConnectionError;
@@ -18,12 +18,12 @@ const DEADLOCK: u16 = 1213;
 const LOG_UNREADABLE: u16 = 1236;
 /// Too many connections, a shutdown, a failed commit, a read-only or offline server, a killed connection.
 const SERVER_UNAVAILABLE: [u16; 8] = [1040, 1053, 1180, 1290, 1836, 1927, 3032, 3169];
-/// As much of an error as goes into a record.
+/// The maximum length of an error message that is stored in a record.
 const MESSAGE_LENGTH_MAX: usize = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The engine reconnects and goes on from its saved position.
+    /// A temporary error: the engine reconnects and continues from its saved position.
     #[error("{0}")]
     Temporary(String),
     #[error("{message} (error {code})")]
@@ -57,7 +57,7 @@ impl Error {
         }
     }
 
-    /// For a report. By its beginning the coordinator knows whether the old tables are kept.
+    /// The message for a report. Its prefix tells the coordinator whether the old tables are kept.
     pub fn message(&self, report: &WorkflowReport, input: &WorkflowInput) -> String {
         let workflow = input.order.as_ref().and_then(|it| it.workflow.as_ref());
         let must_verify = workflow.is_some_and(|it| it.phase() == Phase::Cleaning && !it.force);

@@ -1,7 +1,7 @@
 //! Compares a replica's rows with its primary's while both are in use, without reading the binary log.
 //!
-//! The two are never read at the same position, so a row that differs is only a suspect. It is cleared if it is equal in
-//! any later read. One that stays is locked on the primary until the replica has caught up: then the two must be equal.
+//! The two are never read at the same position, so a row that differs is only a suspect, and is cleared if any later
+//! read finds it equal. Otherwise it is locked on the primary until the replica has caught up, and must then be equal.
 
 mod pair;
 mod queries;
@@ -21,9 +21,9 @@ use crate::{
     plan::table::Name,
 };
 
-/// How many tables a check lists as different, and as not compared.
+/// The maximum number of tables that a check lists as different, and likewise as not compared.
 const LISTED_MAX: usize = 100;
-/// DDL can end the comparison of a table, which then starts again with the new definition.
+/// Attempts per table. DDL can abort the comparison of a table, which then restarts with the new definition.
 const ATTEMPTS: u32 = 3;
 
 /// Compares the tables after `last_table`, and keeps `state` current. An error means that a server is not usable.
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_difference_stays_until_its_table_is_found_equal() {
+    fn a_recorded_difference_is_kept_until_a_later_check_finds_the_table_equal() {
         let mut check = RowCheck::default();
         record(&mut check, "t".into(), vec!["id = 1".into()], None);
         record(&mut check, "u".into(), Vec::new(), None);

@@ -10,13 +10,13 @@ use crate::schema::Schema;
 /// How many shards there will be, and on how many replica sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cluster {
-    /// At most 256.
+    /// The number of shards, at most 256.
     pub shards: usize,
-    /// At most `shards`.
+    /// The number of replica sets, at most `shards`.
     pub sets: usize,
 }
 
-/// What is the same for every vschema.
+/// The tables and shards of a keyspace, which are the same for every candidate vschema.
 pub struct Tables<'a> {
     pub schema: &'a Schema,
     pub cluster: Cluster,
@@ -25,7 +25,7 @@ pub struct Tables<'a> {
     definitions: BTreeMap<&'a [u8], (Vec<Column>, Keys)>,
 }
 
-/// The tables under one vschema.
+/// The keyspace's tables as sharded by one candidate vschema.
 pub struct Sharded<'a> {
     pub tables: &'a Tables<'a>,
     pub vschema: CompiledKeyspace,
@@ -37,7 +37,7 @@ impl Cluster {
         shard * self.sets / self.shards
     }
 
-    /// The first keyspace id of a shard, and the first after it. An empty one is no bound.
+    /// A shard's first keyspace id, and the first one after the shard. An empty id means unbounded.
     fn range(self, shard: usize) -> (Vec<u8>, Vec<u8>) {
         let bound = |shard| {
             Vec::from_iter(
@@ -50,7 +50,7 @@ impl Cluster {
     }
 }
 
-/// A recording's stand-ins may be larger than the real values, and must not be refused for that.
+/// Widens a column's type. A recording's substitute values may be larger than the real ones, and must still fit.
 fn widened(column: &Column) -> Column {
     let mut column = column.clone();
     match &mut column.kind {
@@ -94,7 +94,7 @@ impl<'a> Tables<'a> {
         }
     }
 
-    /// With the lookup tables that a workflow would create.
+    /// Applies a vschema to the tables, and adds the lookup tables that a workflow would create.
     pub fn sharded(&'a self, document: vt_vschema::Keyspace) -> Result<Sharded<'a>, String> {
         let vschema = document.compile().map_err(|findings| {
             Vec::from_iter(findings.iter().map(ToString::to_string)).join("; ")

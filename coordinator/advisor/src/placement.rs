@@ -1,4 +1,4 @@
-//! The choices for one table, and the vschema that a choice for every table gives.
+//! The ways to place one table, and the vschema that results from a placement for every table.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ const NAME_LENGTH_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Placement {
-    /// Whole, in the first shard.
+    /// The whole table is in the first shard.
     Pinned,
-    /// Whole, in every shard.
+    /// Every shard has a copy of the whole table.
     Reference,
     Sharded {
         column: usize,
-        /// Columns with a lookup for searches. Unique keys get theirs in any case.
+        /// The columns that get a lookup vindex to speed up searches. Unique keys always get one.
         searched: BTreeSet<usize>,
     },
 }
@@ -96,7 +96,7 @@ fn lookups(table: &Table, key: usize, searched: &BTreeSet<usize>) -> Vec<Lookup>
     lookups
 }
 
-/// Adds the function that maps equal values of the column to one shard, and returns the entry for it.
+/// Adds a hash vindex that maps equal values of the column to one shard, and returns the column's entry for it.
 fn by_function(document: &mut Keyspace, column: &Column) -> ColumnVindex {
     let name = match column.kind {
         ColumnKind::Integer { .. } => "hash",
@@ -166,7 +166,7 @@ fn add_lookup(
     ColumnVindex { name, columns }
 }
 
-/// The vschema with the entries of some tables.
+/// Builds a vschema with an entry for each of the given tables.
 pub fn document<'a>(
     schema: &Schema,
     placements: impl Iterator<Item = (usize, &'a Placement)>,

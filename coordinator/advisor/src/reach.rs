@@ -17,11 +17,11 @@ const DEPTH_MAX: usize = 8;
 
 #[derive(Debug, Clone, Default)]
 pub struct Reach {
-    /// Empty: any shard will do, or it uses no table.
+    /// The shards that the statement needs. Empty: any shard will do, or it uses no table.
     pub shards: BTreeSet<usize>,
     /// Statements and round trips that the router adds, such as those for a lookup.
     pub extra_steps: usize,
-    /// It joins tables, whose rows go from one replica set to another.
+    /// The statement joins tables whose rows must be sent from one replica set to another.
     pub ships_rows: bool,
     pub advice: Option<String>,
     pub refusal: Option<String>,
@@ -54,7 +54,7 @@ impl Reach {
             true => reach.shards.clear(),
             false => {}
         }
-        // Of one table, only what the shards have summed up or sorted is sent.
+        // With a single table, only rows that the shards have already aggregated or sorted are sent.
         reach.ships_rows &= statement.tables.len() > 1;
         reach
     }
@@ -134,7 +134,7 @@ impl Reach {
         })
     }
 
-    /// The shards whose schemas the text names, or else the one in which it runs.
+    /// Adds the shards whose schemas the part's SQL names, or else the shard in which it runs.
     fn add(&mut self, part: &Part, sharded: &Sharded<'_>) {
         let Some(keyspace) = sharded.keyspace(None) else {
             return;

@@ -8,20 +8,20 @@ use vt_sql::{LexOptions, append_key};
 
 const FORMAT: u32 = 1;
 const EXAMPLES_MAX: usize = 32;
-/// Beyond half of this, a group gets no further examples. Beyond all of it, no group is added.
+/// A recording's size limit. Above half of it, groups get no more examples. Above all of it, no group is added.
 const BYTES_MAX: usize = 64 << 20;
-/// What a statement counts for besides its text, which keeps a recording of short ones below `VALUES_MAX`.
+/// Bytes charged per statement besides its text, which keeps a recording of short statements below `VALUES_MAX`.
 const OVERHEAD: usize = 16;
-/// In a file that is read. Each takes up to 150 bytes of memory, however short it is.
+/// The most JSON values in a recording file. Each takes up to 150 bytes of memory, however short it is.
 const VALUES_MAX: usize = 8_000_000;
-/// A router records no transaction of more than 256 KiB, and stand-ins are at most ten times as long as their values.
+/// The longest statement. Routers record transactions up to 256 KiB, and substitute values are at most 10 times longer.
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recording {
     pub format: u32,
     pub keyspace: String,
-    /// Transactions that ran, but are in no group.
+    /// The number of transactions that ran, but are in no group.
     pub skipped: u64,
     pub groups: Vec<Group>,
 }
@@ -29,7 +29,7 @@ pub struct Recording {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     pub count: u64,
-    /// Each is the statements of one transaction, with stand-ins for their values.
+    /// Example transactions, each as a list of statements in which substitutes replace the real values.
     pub examples: Vec<Vec<String>>,
 }
 
@@ -48,7 +48,7 @@ pub fn digest(sql: &str) -> String {
     String::from_utf8_lossy(&key).into_owned()
 }
 
-/// About how many values a JSON text has, without reading them into memory.
+/// Estimates the number of values in a JSON text without parsing it into memory.
 fn count_values(text: &str) -> usize {
     let (mut count, mut is_in_string, mut bytes) = (0, false, text.bytes());
     while let Some(byte) = bytes.next() {
@@ -63,10 +63,10 @@ fn count_values(text: &str) -> usize {
 }
 
 impl Recording {
-    /// Well above what a recorder writes.
+    /// The size limit for a recording file, well above what a recorder writes.
     pub const FILE_BYTES_MAX: usize = 256 << 20;
 
-    /// Fails with what is wrong with the text.
+    /// Parses a recording. The error says why the text is not valid.
     pub fn parse(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Head {
@@ -138,7 +138,7 @@ impl Recorder {
                 self.recording.skipped += 1;
                 return;
             }
-            // The key takes about as much again.
+            // Counted twice, because the group's key takes about as much memory as its statements.
             self.bytes += 2 * size(&statements);
             self.by_statements.insert(key, groups.len());
             groups.push(Group {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_refused() {
+    fn invalid_or_oversized_recording_files_are_refused() {
         let empty = r#"{"format": 1, "keyspace": "a", "skipped": 0, "groups": [{"count": 1, "examples": []}]}"#;
         for (text, words) in [
             ("", "not a recording"),

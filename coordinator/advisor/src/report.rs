@@ -1,4 +1,4 @@
-//! What a vschema means for a workload, and the comparison of the best vschemas that the search has found.
+//! Reports how a workload would run under a vschema, and compares the best vschemas that the search has found.
 
 use std::collections::BTreeMap;
 
@@ -17,28 +17,28 @@ const SUGGESTIONS_MAX: usize = 3;
 
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
-    /// What has to change before `vtctl keyspace shard`, whatever the vschema is.
+    /// Problems that must be fixed before `vtctl keyspace shard`, whatever the vschema is.
     pub obstacles: Vec<String>,
-    /// Where the vschema does not fit the tables.
+    /// The ways in which the vschema does not fit the tables.
     pub problems: Vec<String>,
     pub transactions: Shares,
-    /// The busiest replica set's work, where the unsharded keyspace has 1.
+    /// The load of the busiest replica set, relative to the unsharded keyspace (1.0).
     pub load: f64,
-    /// The fullest replica set's data, where the unsharded keyspace has 1.
+    /// The data size of the fullest replica set, relative to the unsharded keyspace (1.0).
     pub data: f64,
-    /// Each list has the most frequent first.
+    /// Statements that the planner refuses. This list and the following ones have the most frequent first.
     pub refused: Vec<Statement>,
-    /// They need more than half of the shards.
+    /// Statements that need more than half of the shards.
     pub scattered: Vec<Statement>,
-    /// They name a table that the keyspace does not have.
+    /// Statements that name a table that the keyspace does not have.
     pub not_planned: Vec<Statement>,
 }
 
-/// Of the transactions that use a table or are refused. They add up to 1.
+/// Fractions of the transactions that use a table or are refused, by how many shards they need. They add up to 1.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Shares {
     pub one_shard: f64,
-    /// Several shards of one replica set.
+    /// The fraction of transactions that need several shards of one replica set.
     pub one_set: f64,
     pub several_sets: f64,
     pub refused: f64,
@@ -46,11 +46,11 @@ pub struct Shares {
 
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Statement {
-    /// Without its values.
+    /// The statement's text without its values.
     pub text: String,
     /// How often it ran during the recording, estimated from the examples.
     pub count: u64,
-    /// Why it is refused, or what would keep it from scattering.
+    /// Why the statement is refused, or how to avoid running it on most shards.
     pub advice: String,
     /// Rows go from one replica set to another, which fails with error 1104 if they are too many.
     pub ships_rows: bool,
@@ -88,7 +88,7 @@ pub fn check(
     ))
 }
 
-/// The best vschemas, the best first. `progress` gets the steps done and in all.
+/// Finds the best vschemas, the best first. `progress` is called with the completed and the total number of steps.
 pub fn suggest(
     schema: &Schema,
     recording: &Recording,

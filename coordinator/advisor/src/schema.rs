@@ -20,7 +20,7 @@ pub struct Table {
     pub columns: Vec<Column>,
     pub indexes: Vec<Index>,
     pub foreign_keys: Vec<ForeignKey>,
-    /// By the column's name in lower case. An empty table has none.
+    /// The distribution of each column's values, by lower-case column name. Empty for an empty table.
     pub spreads: BTreeMap<String, Spread>,
 }
 
@@ -28,7 +28,7 @@ pub struct Table {
 pub struct Index {
     pub name: String,
     pub is_unique: bool,
-    /// In lower case. A prefix or an expression is an empty name.
+    /// The column names in lower case. A column prefix or an expression has an empty name.
     pub columns: Vec<String>,
 }
 
@@ -39,18 +39,18 @@ pub struct ForeignKey {
     pub columns: Vec<(String, String)>,
 }
 
-/// What a sample of rows shows of a column.
+/// The distribution of a column's values in a sample of rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Spread {
     /// The share of the rows that have the most frequent value.
     pub largest: f64,
-    /// Different values per row.
+    /// The number of distinct values divided by the number of rows.
     pub distinct: f64,
     pub has_null: bool,
 }
 
 impl Spread {
-    /// From hashes of the values. None: there are no rows.
+    /// Computes the distribution from hashes of the values. None: there are no rows.
     pub fn of(values: impl IntoIterator<Item = Option<u64>>) -> Option<Self> {
         let mut counts: BTreeMap<Option<u64>, f64> = BTreeMap::new();
         for value in values {

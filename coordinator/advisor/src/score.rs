@@ -1,4 +1,4 @@
-//! What a vschema costs. The unsharded keyspace on one server has load 1 and data 1, and lower is better.
+//! Scores the cost of a vschema. The unsharded keyspace on one server has load 1 and data 1, and lower is better.
 //!
 //! The prices are estimates, in units of one statement on one shard. They only have to rank vschemas.
 
@@ -11,37 +11,37 @@ use crate::catalog::{Cluster, Sharded};
 use crate::reach::Reach;
 use crate::workload::Statement;
 
-/// For each further shard of a statement.
+/// The cost of each additional shard that a statement needs.
 const SHARD_PRICE: f64 = 0.25;
-/// For each statement that the router adds.
+/// The cost of each statement that the router adds.
 const STEP_PRICE: f64 = 1.0;
-/// For each further replica set of a transaction that writes. One more commit takes as long as about ten queries.
+/// The cost of each additional replica set in a writing transaction. A commit takes as long as about ten queries.
 const COMMIT_PRICE: f64 = 10.0;
-/// For a join whose rows go from one replica set to another. It takes several round trips, and has a limit.
+/// The cost of a join that sends rows between replica sets. It takes several round trips, and has a size limit.
 const JOIN_PRICE: f64 = 4.0;
 /// Data counts double, because replicas can take over reads, but each of them needs room for all rows.
 const DATA_PRICE: f64 = 2.0;
-/// No gain in load or data is worth a refused statement, or a key that is no longer enforced.
+/// The cost of a refused statement or a key that is no longer enforced. It outweighs any gain in load or data.
 pub const REFUSAL_PRICE: f64 = 100.0;
 
 /// A planned statement.
 #[derive(Debug, Clone, Default)]
 pub struct Planned {
     pub reach: Reach,
-    /// The share of its work that falls on the busiest replica set.
+    /// The share of the statement's work that falls on the busiest replica set.
     busiest: f64,
     uses_tables: bool,
     is_write: bool,
 }
 
-/// A planned transaction.
+/// The cost of one planned transaction.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cost {
-    /// The statements that use tables.
+    /// The number of statements that use tables.
     pub statements: f64,
     /// The work of the busiest replica set.
     pub load: f64,
-    /// Those between replica sets.
+    /// The number of joins between replica sets.
     joins: f64,
     pub shards: usize,
     pub sets: usize,
@@ -80,14 +80,14 @@ pub fn fullest_bytes(sharded: &Sharded<'_>, table: usize) -> f64 {
     share * sharded.tables.schema.tables[table].bytes as f64
 }
 
-/// The same for the score, where a reference table counts once on each replica set. Otherwise more shards would drive
-/// small tables, and the transactions that read them, apart.
+/// The score for a table's bytes on the fullest replica set. A reference table counts once per replica set; otherwise
+/// more shards would push small tables to be sharded, and spread the transactions that read them.
 pub fn data_price(sharded: &Sharded<'_>, table: usize) -> f64 {
     let bytes = sharded.tables.schema.tables[table].bytes as f64;
     DATA_PRICE * bytes * fullest_share(sharded, table).unwrap_or(1.0)
 }
 
-/// What a table would lose under the vschema, or why its entry would be refused.
+/// The constraints that a table would lose under the vschema, or why its entry would be refused.
 pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
     let (schema, entry) = (sharded.tables.schema, entry(sharded, at));
     let (table, vschema) = (&schema.tables[at], &sharded.vschema);
@@ -98,7 +98,7 @@ pub fn problems(sharded: &Sharded<'_>, at: usize) -> Vec<String> {
         problems.extend(check_foreign_key(child, parent, &key.columns, vschema).err());
     }
     let mut keys = schema.keys(table);
-    // Leaves out the advice for empty tables.
+    // `false` omits advice that applies only to empty tables.
     keys.unique.iter_mut().for_each(|it| it.is_plain = false);
     let unenforced = unenforced_keys(&facts, entry, &keys).into_iter();
     problems.extend(unenforced.map(|it| format!("{it}; a unique lookup vindex would enforce it")));
@@ -149,7 +149,7 @@ impl Cost {
         cost
     }
 
-    /// The load, and what the application waits for because the transaction is not in one place.
+    /// The transaction's cost: its load, plus the latency of joins and commits across replica sets.
     pub fn price(self) -> f64 {
         let further = |count: usize| count.saturating_sub(1) as f64;
         let for_set = if self.is_write {

@@ -1,7 +1,7 @@
-//! Searches for the cheapest placement of all tables. It has no randomness.
+//! Searches for the cheapest placement of all tables. The search is deterministic.
 //!
-//! A family is one column of each of several tables that foreign keys, joins or equal values tie together. The search
-//! starts once from each family. It then changes one table, or one family, at a time for as long as that lowers the score.
+//! A family is a set of columns, one per table, related by foreign keys, joins or equal values. The search starts once
+//! from each family, then changes one table or one family at a time for as long as that lowers the score.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,9 +16,9 @@ const FAMILIES_MAX: usize = 16;
 const ROUNDS_MAX: usize = 8;
 /// Columns are of one family if they are equal in at least this share of their transactions.
 const TIE_MIN: f64 = 0.5;
-/// A lookup for searches needs so many different values per row. Otherwise a value leads to most shards.
+/// The minimum ratio of distinct values to rows for a search lookup. Below it, one value is found in most shards.
 const DISTINCT_MIN: f64 = 0.25;
-/// A table stays pinned unless something else saves this much.
+/// A table stays pinned unless another placement lowers the score by this much.
 const GAIN_MIN: f64 = 0.000_1;
 
 type Family = BTreeMap<usize, usize>;
@@ -46,7 +46,7 @@ pub struct Search<'a> {
     transactions: Vec<BTreeSet<usize>>,
     /// The weight of all statements that use tables, and the bytes of all tables.
     totals: (f64, f64),
-    /// A statement's plan depends only on its own tables, so most are known already.
+    /// Compiled vschemas by subset of tables. A plan depends only on the statement's tables, so most are reused.
     vschemas: HashMap<Subset, Option<Sharded<'a>>>,
     known: HashMap<(usize, Subset), usize>,
     planned: Vec<Planned>,
@@ -129,7 +129,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The different layouts that the search has ended with, the best first. `progress` gets the starts done and in all.
+    /// Returns the distinct layouts found, the best first. `progress` gets the completed and total number of starts.
     pub fn run(&mut self, progress: &mut dyn FnMut(usize, usize)) -> Vec<Layout> {
         let count = self.keys.len();
         let empty = Layout {
@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
         for (done, family) in families.iter().enumerate() {
             progress(done, families.len());
             let start = self.changed(&pinned, subset(family));
-            // The other families would turn most starts into the same layout, and leave nothing to compare it with.
+            // Tries no other families: most starts would end in the same layout, leaving nothing to compare.
             found.push(self.improved(start, &[]));
         }
         found.push(self.improved(pinned, &[]));
@@ -180,7 +180,7 @@ impl<'a> Search<'a> {
         families
     }
 
-    /// Adds the column with the strongest ties to the family, until no other table has one.
+    /// Builds a family from `start` by adding the most strongly related column, until no other table has a related one.
     fn family(&self, start: ColumnId) -> Family {
         let (mut family, mut next) = (Family::new(), Some(start));
         let mut ties: BTreeMap<ColumnId, f64> = BTreeMap::new();
@@ -233,7 +233,7 @@ impl<'a> Search<'a> {
     fn choices(&self, at: usize, present: &Placement) -> Vec<Placement> {
         let table = &self.tables.schema.tables[at];
         let mut choices = vec![Placement::Pinned];
-        // Nothing shows that an empty table will stay small.
+        // An empty table is never made a reference table, because nothing shows that it will stay small.
         choices.extend((!table.spreads.is_empty()).then_some(Placement::Reference));
         choices.extend(self.keys[at].iter().copied().map(Placement::by));
         let Placement::Sharded { column, searched } = present else {
@@ -260,7 +260,7 @@ impl<'a> Search<'a> {
         choices
     }
 
-    /// Scores only what the change concerns.
+    /// Returns the layout with the change applied. Only the affected statements and tables are scored again.
     fn changed(&mut self, layout: &Layout, change: Subset) -> Layout {
         let (mut layout, workload, schema) = (layout.clone(), self.workload, self.tables.schema);
         let changed = BTreeSet::from_iter(change.iter().map(|it| it.0));
@@ -303,7 +303,7 @@ impl<'a> Search<'a> {
         layout
     }
 
-    /// None: the planner refuses it.
+    /// The compiled vschema for these tables. None: the planner refuses it.
     fn vschema(&mut self, subset: Subset) -> Option<&Sharded<'a>> {
         let tables = self.tables;
         let compile = |subset: &Subset| {

@@ -10,7 +10,7 @@ const CLUSTER: Cluster = Cluster {
     sets: 4,
 };
 
-/// Each column with the share of its most frequent value. The first key is the primary key, and a `!` marks a unique one.
+/// Builds a table. Each column has the share of its most frequent value. The first key is primary; `!` means unique.
 fn table(name: &str, mib: u64, columns: &[(&str, f64)], keys: &[&str]) -> Table {
     let column = |name: &str| Column {
         is_nullable: false,
@@ -103,7 +103,7 @@ fn best(schema: &Schema, more: &[(u64, &str)]) -> Suggestion {
 }
 
 #[test]
-fn the_customer_is_found_without_foreign_keys_or_joins() {
+fn the_customer_id_is_suggested_as_sharding_key_without_foreign_keys_or_joins() {
     let found = best(&shop(), &[]);
     let placed = Vec::from_iter(
         found
@@ -147,7 +147,7 @@ fn a_lookup_is_added_only_where_it_saves_more_than_it_costs() {
 }
 
 #[test]
-fn a_foreign_key_stays_within_its_shard() {
+fn a_suggestion_keeps_the_rows_of_a_foreign_key_in_one_shard() {
     let mut schema = shop();
     schema.tables[2].foreign_keys.push(ForeignKey {
         parent: "orders".to_owned(),
@@ -159,7 +159,7 @@ fn a_foreign_key_stays_within_its_shard() {
 }
 
 #[test]
-fn a_check_names_what_is_refused_and_what_is_lost() {
+fn a_check_reports_refused_statements_and_constraints_that_would_be_lost() {
     let mut schema = shop();
     schema.objects.push("procedure refund".to_owned());
     schema.tables[2].indexes.clear();

@@ -1,4 +1,4 @@
-//! A recording, read against the tables: which tables each statement uses, which columns it searches by, and which
+//! Analyzes a recording against the schema: which tables each statement uses, which columns it searches by, and which
 //! columns have equal values within a transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +43,7 @@ pub struct Workload {
     pub transactions: Vec<Transaction>,
 }
 
-/// Which columns the workload uses, and which of them go together.
+/// Which columns the workload searches by, and which columns tend to have equal values.
 #[derive(Debug, Default)]
 pub struct Usage {
     /// The weight of the statements that search or join by a column.
@@ -225,7 +225,7 @@ impl StatementReader<'_> {
         ))
     }
 
-    /// Zero and the empty string are in too many columns to tell anything.
+    /// A literal's text. Zero and the empty string are skipped: they occur in too many columns to show a relation.
     fn value(&self, node: NodeId) -> Option<String> {
         let is_value = matches!(
             self.tree.kind(node),

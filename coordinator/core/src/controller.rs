@@ -58,7 +58,7 @@ struct Proposal {
     since_ms: u64,
 }
 
-/// One member's replicated state and, while it leads, what it has heard and decides from it.
+/// One member's replicated state and, while it is the leader, the agents' reports and its decisions.
 #[derive(Clone, Debug)]
 pub struct Core {
     pub(crate) state: State,
@@ -69,23 +69,23 @@ pub struct Core {
     pub(crate) health: Health,
     pub(crate) publisher: Publisher,
     rounds: Rounds,
-    /// Proposals under way by the record they are about.
+    /// The pending proposals, by the record that they change.
     proposals: BTreeMap<RecordKey, Proposal>,
     proposal_count: u64,
     deliveries: Deliveries,
-    /// Since when each replica set's record is seen as it is.
+    /// For each replica set, when this leader first saw the current revision of its record.
     seen: BTreeMap<ReplicaSetName, RecordAge>,
     blocked: BTreeMap<ReplicaSetName, String>,
-    /// Why a tablet's reports are not listened to; kept so that the audit says it once.
+    /// Why a tablet's reports are refused. Kept so that the audit log records each reason only once.
     refused: BTreeMap<TabletAlias, String>,
     mass_failure: MassFailure,
     notices: Notices,
-    /// When this leader proposed its first entry last.
+    /// When this leader last proposed its initial log entry.
     announced_ms: u64,
 }
 
 impl Core {
-    /// A member with this state, not leading.
+    /// Creates the core of a follower with this state.
     pub fn new(state: State) -> Self {
         let mut core = Self {
             state: State::default(),
@@ -136,7 +136,7 @@ impl Core {
         &self.state
     }
 
-    /// What was heard since this member leads; empty otherwise.
+    /// The tablets' reports since this member became the leader. Empty on a follower.
     pub fn health(&self) -> &Health {
         &self.health
     }
@@ -146,7 +146,7 @@ impl Core {
         &self.members
     }
 
-    /// What changed lately.
+    /// The recent changes of records.
     pub fn window(&self) -> &Window {
         &self.window
     }
@@ -163,22 +163,22 @@ impl Core {
         self.leading
     }
 
-    /// Why a replica set does not get where it should, and who would unblock it.
+    /// Why a replica set cannot take its next step, and what would unblock it.
     pub fn blocked(&self, set: &ReplicaSetName) -> Option<String> {
         self.blocked.get(set).cloned()
     }
 
-    /// Why the reports of this alias are not listened to.
+    /// Why this tablet's reports are refused, if they are.
     pub fn refused(&self, alias: &TabletAlias) -> Option<&str> {
         self.refused.get(alias).map(String::as_str)
     }
 
-    /// What this tablet should become.
+    /// The desired state of this tablet.
     pub fn desired(&self, alias: &TabletAlias) -> Option<Desired> {
         desired::desired(&self.state, &self.members, alias)
     }
 
-    /// Takes one event; returns what is to be done, in this order.
+    /// Handles one event, and returns the effects that the caller must carry out, in order.
     pub fn step(&mut self, now: Now, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.leading {
@@ -197,7 +197,7 @@ impl Core {
             Event::Reported { .. } => {}
             Event::StreamEnded { alias } => {
                 self.health.stream_ended(&alias);
-                // The next stream starts empty: its first report is answered with the desired state again.
+                // A new stream has received nothing yet, so its first report is answered with the desired state again.
                 self.deliveries.forget(&alias);
             }
             Event::Relayed { snapshot } => self.publisher.relayed(snapshot),
@@ -246,15 +246,15 @@ impl Core {
     fn lead(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.follow(now);
         self.leading = true;
-        // Nobody was heard yet.
+        // No tablet has reported to this leader yet, so all replica sets are watched.
         for set in self.state.replica_sets.keys() {
             self.rounds.watch(set, true);
         }
         self.announce(now, effects);
     }
 
-    /// The first entry of this leader lifts the revision above everything that leaders before have published: routers hear of
-    /// it when that is committed.
+    /// Proposes this leader's first entry, which raises the revision above all that earlier leaders have published.
+    /// Routers are updated once it is committed.
     fn announce(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.announced_ms = now.monotonic_ms;
         let event = AuditEvent {
@@ -269,7 +269,7 @@ impl Core {
         effects.push(Effect::Propose(command));
     }
 
-    /// Forgets everything that only a leader knows.
+    /// Becomes a follower, and drops all state that only a leader keeps.
     fn follow(&mut self, now: Now) {
         self.leading = false;
         self.health.restart(now);
@@ -316,7 +316,7 @@ impl Core {
         }
     }
 
-    /// For those who watch. A repeated request changes nothing.
+    /// Remembers which records a command changed, for clients that watch. A repeated request changes nothing.
     fn remember_changes(
         &mut self,
         index: u64,
@@ -339,7 +339,7 @@ impl Core {
         }
     }
 
-    /// The replica sets whose desired states may depend on what a command changes.
+    /// The replica sets whose desired states may depend on the records that a command changes.
     fn sets_of(&self, command: &Command) -> BTreeSet<ReplicaSetName> {
         let changes = command.changes.iter();
         let sets = changes.filter_map(|change| self.state.set_concerned(&change.key));
@@ -352,7 +352,7 @@ impl Core {
         sets
     }
 
-    /// Asserts what must hold of a replica set. Cheap: it looks at one record and its tablets.
+    /// Asserts the invariants of a replica set. This is cheap: it reads one record and its tablets.
     fn check(&mut self, set: &ReplicaSetName) {
         let Some(record) = self.state.replica_sets.get(set) else {
             self.growth.remove(set);
@@ -420,7 +420,7 @@ impl Core {
         effects.push(Effect::Propose(command));
     }
 
-    /// Different for every proposal of every leader: two leaders cannot be at one applied index with one count at one time.
+    /// A request id that is unique across leaders: no two have the same applied index, time and proposal count.
     fn request_id(&mut self, now: Now, word: &str) -> String {
         self.proposal_count += 1;
         format!(
@@ -432,26 +432,26 @@ impl Core {
     fn send_to_set(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
         let aliases: Vec<TabletAlias> = self.members.of_set(set).cloned().collect();
         for alias in aliases {
-            // An agent that this leader never heard has no stream here; its first report is answered with its desired state.
+            // An agent that has not reported has no stream here. Its first report gets the desired state.
             if self.health.get(&alias).is_some() {
                 self.send(now, &alias, effects);
             }
         }
     }
 
-    /// Sends an agent its desired state if it is newer than what was sent, or was sent and not taken for a while, or long ago.
+    /// Sends an agent its desired state if that is new, was not confirmed in time, or is due for a refresh.
     fn send(&mut self, now: Now, alias: &TabletAlias, effects: &mut Vec<Effect>) {
         let Some(tablet) = self.state.tablets.get(alias) else {
             return;
         };
-        // Almost always there is nothing to send: the number is found without making the state.
+        // There is almost never anything to send, so only the generation is computed here, not the desired state.
         let set = &tablet.value.replica_set;
         let generation = failover::generation(&self.state, &self.members, set);
         let taken = self
             .health
             .get(alias)
             .is_some_and(|tablet| tablet.report.generation >= generation);
-        // Tasks change without a new generation.
+        // Backup tasks can change without a new generation, so the policy's revision counts too.
         let policy = self.state.backup_policies.get(set);
         let generation = generation.max(Generation(policy.map_or(0, |it| it.revision.0)));
         if !self.deliveries.is_due(now, alias, generation, taken) {
@@ -465,7 +465,7 @@ impl Core {
     }
 
     fn look_for_mass_failure(&mut self, now: Now) {
-        // A set whose primary is silent is watched since it fell silent.
+        // Checking the watched sets is enough: a set is watched from the moment its primary stops reporting.
         let watched = self.rounds.watched();
         let silent = watched
             .filter_map(|set| self.state.replica_sets.get(set)?.value.primary.as_ref())

@@ -4,18 +4,18 @@ use vt_proto::{desired::Desired, epoch::Revision, routing::RoutingUpdate};
 
 use crate::log::{command::Command, refusal::Refusal};
 
-/// Something to be done.
+/// An action that the core's caller must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Propose to raft. Whether it took effect is known by [`Effect::Finished`], or never.
+    /// Propose the command to Raft. [`Effect::Finished`] reports its outcome, unless the proposal is lost.
     Propose(Command),
-    /// A command was applied or refused: whoever waits for this request id learns it.
+    /// A command was applied or refused. Tell the callers that wait for this request id.
     Finished {
         request_id: String,
         outcome: Result<Revision, Refusal>,
     },
-    /// The newest desired state of one agent; replaces what was to be sent before.
+    /// The newest desired state of one agent. It replaces any earlier one that has not been sent yet.
     SendDesired(Box<Desired>),
-    /// News for routers, which lead on from the news before.
+    /// A routing update for routers, relative to the previous update.
     PublishRouting(RoutingUpdate),
 }

@@ -6,15 +6,15 @@ use vt_proto::{ids::TabletAlias, report::Report, routing::RoutingSnapshot};
 
 use crate::log::command::Command;
 
-/// Milliseconds of the host's monotonic clock (CLOCK_BOOTTIME): only differences mean anything.
+/// The current time. `monotonic_ms` is the host's CLOCK_BOOTTIME, so only its differences are meaningful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Now {
     pub monotonic_ms: u64,
-    /// Wall clock, for time stamps that people read; never compared.
+    /// The wall clock, for timestamps, schedules and expiry times. It is never used to detect failures.
     pub unix_ms: u64,
 }
 
-/// Something that happened.
+/// An input to the core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Time passed; sent at least every [`crate::TICK_MS`].
@@ -35,7 +35,7 @@ pub enum Event {
     StreamEnded {
         alias: TabletAlias,
     },
-    /// What the leader published for routers (followers only; ignored otherwise).
+    /// The routing snapshot that the leader has published (followers only; ignored otherwise).
     Relayed {
         snapshot: Arc<RoutingSnapshot>,
     },

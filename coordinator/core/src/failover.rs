@@ -48,13 +48,13 @@ use crate::{
 use phase::{establishing, forming, revoking, stable, switching};
 use table::{PhaseName, Trigger};
 
-/// What the record of a decision may take beside its event.
+/// The size limit for the record of a decision, which shares one log entry with its audit event.
 const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX - EVENT_BYTES_MAX;
 
-/// What [`Verdict::Blocked`] says of a decision that should not have been made.
+/// The text that [`Verdict::Blocked`] carries when a decision was invalid because of a bug.
 pub const OWN_FAULT: &str = "this is a bug in Vitrail, please report it";
 
-/// Everything that a decision about one replica set may look at.
+/// The inputs for a decision about one replica set.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
     pub state: &'a State,
@@ -62,11 +62,11 @@ pub struct Situation<'a> {
     pub health: &'a Health,
     pub now: Now,
     pub set: &'a Versioned<ReplicaSet>,
-    /// Since when this leader has seen the record as it is.
+    /// When this leader first saw the current revision of the record.
     pub since_ms: u64,
-    /// Since when it has known every acknowledged write of a revoked epoch.
+    /// When this leader had found every acknowledged write of the revoked epoch.
     pub found_ms: Option<u64>,
-    /// Too many replica sets are suspect at once: silence is likelier ours than theirs.
+    /// Too many primaries are silent at once, so the likelier cause is this coordinator's own connection.
     pub mass_failure: bool,
 }
 
@@ -76,12 +76,12 @@ impl<'a> Situation<'a> {
         &self.set.value
     }
 
-    /// How long the record has been as it is, as far as this leader knows.
+    /// How long the record has been unchanged, as far as this leader knows.
     pub fn phase_age_ms(&self) -> u64 {
         self.now.monotonic_ms.saturating_sub(self.since_ms)
     }
 
-    /// What was told of this set within so long, newest first. By the clock of the wall: it only tells what to think.
+    /// This set's audit events of the last `within_ms`, newest first. Uses the wall clock, so it is only advisory.
     pub fn recent_events(&self, within_ms: u64) -> impl Iterator<Item = &'a AuditEvent> {
         let subject = format!("replica-set/{}", self.set.value.name);
         let now_ms = self.now.unix_ms;
@@ -91,7 +91,7 @@ impl<'a> Situation<'a> {
             .filter(move |event| event.subject == subject)
     }
 
-    /// Whether an operator wants its primary to stay. A change that has begun is finished all the same.
+    /// Whether an operator has paused failovers. A change of primary that has already begun is still finished.
     pub fn is_held(&self) -> bool {
         let record = self.record();
         record.phase == Phase::Stable && self.state.hold(&record.name, self.now.unix_ms).is_some()
@@ -112,7 +112,7 @@ impl<'a> Situation<'a> {
             .filter(|tablet| tablet.kind == TabletKind::Replica)
     }
 
-    /// Whether the set's first primary is chosen and has not opened yet.
+    /// Whether the set's first primary is chosen and does not accept writes yet.
     pub fn is_opening_first(&self) -> bool {
         let record = self.record();
         record.phase == Phase::Establishing && record.history.is_empty()
@@ -126,7 +126,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// The report of a tablet that answers now.
+    /// The tablet's latest report, if it is recent enough for the tablet to count as responding.
     pub fn answer(&self, alias: &TabletAlias) -> Option<&'a Report> {
         self.health.answer(alias, self.now)
     }
@@ -136,7 +136,7 @@ impl<'a> Situation<'a> {
         self.health.get(alias).map(|tablet| &tablet.report)
     }
 
-    /// An entry for the audit about this replica set.
+    /// Builds an audit event about this replica set.
     pub fn event(
         &self,
         kind: EventKind,
@@ -153,14 +153,14 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// What should happen to a replica set now.
+/// The decision for a replica set at this moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing: all is well, or what was asked for is under way.
+    /// Do nothing: the replica set is healthy, or the last step is still in progress.
     Wait,
-    /// Something should happen and cannot: why, and who would unblock it.
+    /// A step is needed but cannot be taken. The text says why, and what would unblock it.
     Blocked(String),
-    /// Commit this record in place of the one that was looked at.
+    /// Commit this record in place of the one that the decision was based on.
     Commit {
         trigger: Trigger,
         record: Box<ReplicaSet>,
@@ -169,7 +169,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// A commit, if the table has a row for it; a pair that the table does not know is a mistake in this crate.
+    /// Builds a commit if the transition table allows it. A transition that is not in the table is a bug in this crate.
     fn commit(
         situation: &Situation<'_>,
         trigger: Trigger,
@@ -199,7 +199,7 @@ impl Verdict {
     }
 }
 
-/// Why the log would not take a record, or no coordinator could live with it: one that breaks an invariant ends whoever applies it.
+/// Why a record must not be proposed: it is too large, or breaks an invariant and would crash every coordinator.
 fn objection(state: &State, record: &ReplicaSet) -> Option<String> {
     if let Some(broken) = invariants::broken(state, record) {
         return Some(format!("{broken}; {OWN_FAULT}"));
@@ -218,7 +218,7 @@ pub fn decide(situation: &Situation<'_>) -> Verdict {
         return in_phase(situation);
     }
     match restored::ahead(situation) {
-        // Whoever has promised more counts for nothing meanwhile; the others go on.
+        // A tablet that has promised a higher epoch is ignored for now, and decisions about the others continue.
         Some(Verdict::Blocked(why)) => match in_phase(situation) {
             Verdict::Wait => Verdict::Blocked(why),
             verdict => verdict,
@@ -238,10 +238,10 @@ fn in_phase(situation: &Situation<'_>) -> Verdict {
     }
 }
 
-/// The number of the desired states of a replica set's agents: the highest revision among the records they are made of.
+/// The generation of a replica set's desired states: the highest revision of the records that they are computed from.
 ///
-/// It only grows: `apply` touches the replica set when it loses a shard or a tablet, and whoever changes a schema change puts
-/// the shards of its keyspace again (see `schema`). Being made of records, it is the same on all coordinators.
+/// It only grows: `apply` updates the replica set's revision when it loses a shard or a tablet, and every update of a
+/// schema change rewrites its keyspace's shards (see `schema`). It is the same on all coordinators.
 pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> Generation {
     let record = state.replica_sets.get(set).map(|record| record.revision);
     let tablets = members
@@ -249,7 +249,7 @@ pub fn generation(state: &State, members: &SetMembers, set: &ReplicaSetName) -> 
         .filter_map(|alias| state.tablets.get(alias))
         .map(|tablet| tablet.revision);
     let shards = members.shards_of(state, set).map(|shard| shard.revision);
-    // Tablets that are being cloned follow the other replica set's primary. The end of that writes their own record.
+    // Tablets being cloned follow another set's primary, so its record counts. The clone's end writes their own.
     let cloned = crate::log::moves::cloning_into(state, set);
     let source = cloned.and_then(|it| Some(state.replica_sets.get(&it.from)?.revision));
     let newest = record

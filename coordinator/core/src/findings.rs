@@ -31,12 +31,12 @@ pub use host::{Host, Hosts};
 pub use stop::objections_to_stop;
 pub use tables::{TableProblems, table_findings};
 
-/// An agent or a coordinator restarts within this time, and a new leader has heard everybody.
+/// Silence is reported only after this time, in which a process can restart or a new leader can hear from all agents.
 const SILENT_MS: u64 = 3_000;
 const CERTIFICATE_SOON_MS: u64 = 14 * DAY_MS;
 const RENEW: &str = "Run the playbook rotate-certificates.yml, or `vtctl pki rotate --expire-within 30` and copy the files";
 
-/// One thing that is wrong. They sort worst first.
+/// One problem of the cluster. Findings sort with the most severe first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     pub severity: Severity,
@@ -47,7 +47,7 @@ pub struct Finding {
     pub next_step: String,
 }
 
-/// What the leader knows.
+/// The leader's view of the cluster, from which findings are computed.
 #[derive(Clone, Copy)]
 pub struct ClusterView<'a> {
     pub core: &'a Core,
@@ -91,7 +91,7 @@ impl<'a> ClusterView<'a> {
         tablets.filter(move |it| it.mysql.host == host || Some(&it.alias) == alias.as_ref())
     }
 
-    /// The report of a tablet that is not silent: what a silent one said last is never shown as true.
+    /// The tablet's latest report, unless it is silent. Outdated reports are never shown as current.
     pub fn report(self, alias: &TabletAlias) -> Option<&'a Report> {
         let heard = self
             .core
@@ -101,7 +101,7 @@ impl<'a> ClusterView<'a> {
         heard.map(|it| &it.report)
     }
 
-    /// Of the replica that is furthest behind.
+    /// The lag of the replica that is furthest behind.
     pub fn lag_ms(self, set: &ReplicaSetName) -> Option<u64> {
         let lag_ms = |it: &Tablet| self.report(&it.alias)?.replication.as_ref()?.lag_ms;
         self.tablets(set).filter_map(lag_ms).max()
@@ -115,7 +115,7 @@ impl<'a> ClusterView<'a> {
         member.id == self.status.id || member.last_heard_ms.is_some_and(|ms| ms <= SILENT_MS)
     }
 
-    /// How many more coordinators may be lost before the majority is.
+    /// How many more coordinators can fail without losing the majority.
     pub fn spare_coordinators(self) -> usize {
         let voters = self
             .status
@@ -127,7 +127,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// All findings, worst first. `stock` says what was seen in a set's store; `certificate_ms` is what remains of the leader's certificate.
+/// All findings, worst first. `stock` gives a set's last store scan, `certificate_ms` the certificate's time left.
 pub fn findings(
     sight: ClusterView<'_>,
     stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
@@ -155,7 +155,7 @@ pub fn findings(
         }
     }
     workflows(sight, &mut all);
-    // They concern the whole cluster, and a router without a tablet has no record.
+    // These findings concern the whole cluster, and a router without a tablet has no record to attach them to.
     let mut about = About {
         subject: RecordKey::Coordinator(sight.status.id),
         set: None,
@@ -190,7 +190,7 @@ pub fn findings(
     all
 }
 
-/// The reason may quote a row, so only `vtctl workflow show` has it.
+/// Reports failed workflows without their errors, which may quote a row. Only `vtctl workflow show` shows those.
 fn workflows(sight: ClusterView<'_>, all: &mut Vec<Finding>) {
     let workflows = sight.core.state().workflows.values().map(|it| &it.value);
     for workflow in workflows.filter(|it| it.error.is_some() && !it.is_finished()) {
@@ -222,13 +222,13 @@ fn workflows(sight: ClusterView<'_>, all: &mut Vec<Finding>) {
     }
 }
 
-/// The answer to "is anything wrong?", of findings that are sorted.
+/// A short summary of the worst finding. None if there is none, or it is only a note.
 pub fn headline(worst: Option<&Finding>) -> Option<String> {
     let worst = worst.filter(|it| it.severity < Severity::Note)?;
     worst.sentence.split([':', ';']).next().map(str::to_owned)
 }
 
-/// The replica sets that need somebody.
+/// The replica sets that have a finding more severe than a note.
 pub fn troubled(findings: &[Finding]) -> BTreeSet<&ReplicaSetName> {
     let serious = findings.iter().filter(|it| it.severity < Severity::Note);
     serious.filter_map(|it| it.set.as_ref()).collect()

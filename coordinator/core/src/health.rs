@@ -14,72 +14,72 @@ use vt_proto::{
 
 use crate::event::Now;
 
-/// A report younger than this means that the tablet answers now. Agents report every 200 ms: five may be lost or late.
+/// A tablet counts as responding while its report is this recent. Agents report every 200 ms: five may be missed.
 pub const ANSWER_AGE_MS: u64 = 1_000;
-/// An agent that was not heard for so long is silent (class A). Less is eaten by scheduling stalls and one lost packet.
+/// An agent that has not reported for this long is silent (class A). Scheduling stalls and one lost packet take less.
 pub const SILENCE_MS: u64 = 1_000;
-// Whoever is silent for long is known to the ticks as one who does not answer.
+// By the time that a tablet counts as silent, the ticks must already have marked it as not responding.
 const _: () = assert!(SILENCE_MS >= ANSWER_AGE_MS);
-/// How long agents may take to find a new leader when the host of the former one is lost: until they notice, and then until they have asked
-/// it once more in vain. Whoever was not heard at all by then does not answer.
+/// How long agents may take to find a new leader after the old one's host is lost: to notice that, and to try it once
+/// more. A tablet that has not reported by then counts as not responding.
 pub const ARRIVAL_MS: u64 = 2_500;
-/// Two ticks further apart than this mean that this coordinator itself stood still: what it did not hear proves nothing.
+/// A longer gap between two ticks means that this coordinator itself was paused, so missing reports prove nothing.
 pub const OWN_STALL_MS: u64 = 300;
-/// What is granted to everybody after that: the reports that came meanwhile may still wait in a socket.
+/// The grace period for all tablets after such a pause, because their reports may still be waiting in a socket.
 const WAKING_MS: u64 = 200;
-/// For how long an older report is taken for one that came late over a former stream, and not for a reinstalled host.
+/// For this long, an older report is treated as delayed on a former stream, not as coming from a reinstalled host.
 const LATE_REPORT_MS: u64 = 2_000;
-/// Steps of replica lag that routers hear about; finer changes are not worth a snapshot.
+/// The thresholds at which routers are told of a change in replica lag. Smaller changes are not worth an update.
 const LAG_STEPS_MS: [u64; 8] = [100, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000];
 
-/// What is known of one tablet.
+/// One tablet's latest report, and how long each of its conditions has lasted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TabletHealth {
     pub report: Report,
     /// When the last report came.
     pub received_ms: u64,
-    /// Since when it is silent: the same, later by as long as this coordinator stood still since.
+    /// The start of the tablet's silence: `received_ms`, plus any time for which this coordinator was paused since.
     silent_since_ms: u64,
-    /// When this leader heard it first.
+    /// When this leader received the tablet's first report.
     pub first_ms: u64,
-    /// Since when its mysqld is neither answering nor known to be gone.
+    /// Since when the tablet's mysqld has not answered, without being known to be down.
     pub not_answering_since_ms: Option<u64>,
-    /// Since when its mysqld is known to be gone.
+    /// Since when the tablet's mysqld is known to be down.
     pub down_since_ms: Option<u64>,
-    /// Since when it receives nothing from any source.
+    /// Since when the tablet has not been receiving from any replication source.
     pub deaf_since_ms: Option<u64>,
-    /// Since when its mysqld is connected to the source that it has.
+    /// Since when the tablet's mysqld has been connected to its current source.
     pub connected_since_ms: Option<u64>,
-    /// Since when it has received nothing new.
+    /// Since when the tablet has received no new transaction.
     pub settled_since_ms: Option<u64>,
-    /// Since when its own writes to mysqld hang, and not for want of acknowledgements.
+    /// Since when the agent's test writes to mysqld hang for another reason than missing acknowledgements.
     pub writes_hang_since_ms: Option<u64>,
-    /// Since when its own writes to mysqld wait for acknowledgements.
+    /// Since when the agent's test writes to mysqld wait for acknowledgements.
     pub commits_wait_since_ms: Option<u64>,
-    /// Since when its mysqld runs and does not hear its source.
+    /// Since when the tablet's mysqld has been running without contact to its source.
     pub source_lost_since_ms: Option<u64>,
-    /// Its mysqld has heard the source that it still has, in the life that it is in. Until then it is connecting, and misses nothing.
+    /// Whether mysqld has reached its current source since it started. Until then it counts as still connecting.
     has_heard_source: bool,
-    /// When it last said that it had lost this source.
+    /// When the tablet last reported that it had lost contact with its current source.
     source_missed_ms: Option<u64>,
-    /// Since when its own writes to mysqld's disk do not arrive there.
+    /// Since when the agent's test writes to mysqld's disk have been failing or stalling.
     pub bad_disk_since_ms: Option<u64>,
-    /// Its stream has ended and no new one has brought a report.
+    /// The agent's stream has ended, and no report has arrived on a new one.
     pub stream_ended: bool,
 }
 
-/// What became of a report.
+/// The result of recording a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// It was made before the one that is known.
+    /// The report was ignored, because it is older than the stored one.
     Late,
-    /// Routers need not hear of it.
+    /// The report changes nothing that matters to routers.
     AsBefore,
-    /// Routers may have to hear of it.
+    /// The report may change the routing.
     Changed,
 }
 
-/// What routers can be told of one tablet.
+/// The part of a tablet's health that is published to routers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
     /// mysqld runs and replicates without error.
@@ -95,27 +95,27 @@ impl Service {
     }
 }
 
-/// The step that a lag belongs to.
+/// The number of thresholds in `LAG_STEPS_MS` that a lag has reached.
 pub fn lag_step(lag_ms: Option<u64>) -> Option<usize> {
     lag_ms.map(|lag| LAG_STEPS_MS.iter().filter(|step| lag >= **step).count())
 }
 
-/// Everything that the leader has heard since it leads.
+/// The reports that this member has received since it became the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     tablets: BTreeMap<TabletAlias, TabletHealth>,
-    /// Since when those are silent who were never heard: the start of leadership, later by what it stood still since.
+    /// The start of silence for tablets that never reported: when leadership began, plus this coordinator's own pauses.
     baseline_ms: u64,
     last_tick_ms: u64,
-    /// Since when tablets would be silent, a report each, in this order; those that are too old for an answer have left. So it holds
-    /// [`ANSWER_AGE_MS`] of reports.
+    /// The time and tablet of each report of the last [`ANSWER_AGE_MS`], oldest first. Ticks use it to find the tablets
+    /// that have stopped reporting.
     recent: VecDeque<(u64, TabletAlias)>,
-    /// Who was heard once and does not answer now. It follows with the ticks.
+    /// The tablets that have reported before but do not respond now. Updated by the ticks.
     silent: BTreeSet<TabletAlias>,
 }
 
 impl Health {
-    /// Forgets everything; silences count from now on, so that everybody has a full period to be heard.
+    /// Drops all reports. Silence is measured from now on, so that every tablet has a full period to report.
     pub fn restart(&mut self, now: Now) {
         *self = Self {
             baseline_ms: now.monotonic_ms,
@@ -124,9 +124,9 @@ impl Health {
         };
     }
 
-    /// Notes that time passed, at every event: what waited while this coordinator stood still is handled before the next
-    /// tick, and must not be judged by silences of that time. That time does not count; what came before does, or one who
-    /// stands still now and then would never conclude anything.
+    /// Excludes a pause of this coordinator from all tablets' silence. It runs at every event, because events queued
+    /// during the pause are handled before the next tick. Silence from before the pause still counts, or a coordinator
+    /// that pauses now and then would never detect a failure.
     pub fn wake(&mut self, now: Now) {
         let stood_still_ms = now.monotonic_ms.saturating_sub(self.last_tick_ms);
         if stood_still_ms <= OWN_STALL_MS {
@@ -158,7 +158,7 @@ impl Health {
         self.last_tick_ms = now.monotonic_ms;
     }
 
-    /// A regular tick. Returns who has fallen silent.
+    /// Handles a regular tick. Returns the tablets that have just become silent.
     pub fn tick(&mut self, now: Now) -> Vec<TabletAlias> {
         self.wake(now);
         self.last_tick_ms = now.monotonic_ms;
@@ -176,7 +176,7 @@ impl Health {
         fallen
     }
 
-    /// Takes a report, unless it is older than what is known.
+    /// Records a report, unless it is older than the stored one.
     pub fn report(&mut self, now: Now, report: Report) -> Heard {
         let alias = report.tablet.alias.clone();
         let before = self.tablets.get(&alias);
@@ -249,19 +249,19 @@ impl Health {
         }
     }
 
-    /// Notes that a stream ended. It proves nothing alone, it only lets another host take the alias over.
+    /// Notes that an agent's stream has ended. That proves no failure; it only lets another host take the alias.
     pub fn stream_ended(&mut self, alias: &TabletAlias) {
         if let Some(tablet) = self.tablets.get_mut(alias) {
             tablet.stream_ended = true;
         }
     }
 
-    /// What is known of a tablet, however old.
+    /// The tablet's health from its latest report, however old.
     pub fn get(&self, alias: &TabletAlias) -> Option<&TabletHealth> {
         self.tablets.get(alias)
     }
 
-    /// All that was heard of, in order of aliases.
+    /// All tablets that have reported to this leader, ordered by alias.
     pub fn tablets(&self) -> impl Iterator<Item = (&TabletAlias, &TabletHealth)> {
         self.tablets.iter()
     }
@@ -279,12 +279,12 @@ impl Health {
         now.monotonic_ms.saturating_sub(since_ms)
     }
 
-    /// Whether a tablet has not found its way to this new leader yet, and may be well.
+    /// Whether a tablet has not reported to this new leader yet, but still has time to do so.
     pub fn is_yet_to_come(&self, alias: &TabletAlias, now: Now) -> bool {
         !self.tablets.contains_key(alias) && self.silent_ms(alias, now) <= ARRIVAL_MS
     }
 
-    /// The report of a tablet that answers now.
+    /// The tablet's latest report, if it is at most [`ANSWER_AGE_MS`] old.
     pub fn answer(&self, alias: &TabletAlias, now: Now) -> Option<&Report> {
         let tablet = self.tablets.get(alias)?;
         (self.age_ms(alias, now)? <= ANSWER_AGE_MS).then_some(&tablet.report)
@@ -296,33 +296,33 @@ impl Health {
         Some(now.monotonic_ms.saturating_sub(missed_ms))
     }
 
-    /// Whether a tablet was heard, and was not silent for long at the last tick.
+    /// Whether a tablet has reported to this leader, and was not silent at the last tick.
     pub fn is_heard(&self, alias: &TabletAlias) -> bool {
         self.tablets.contains_key(alias) && !self.silent.contains(alias)
     }
 
-    /// What routers can be told of a tablet; nothing if it was silent at the last tick. Told by the ticks alone and not by the age of the
-    /// report, so that it changes only where [`Health::tick`] or [`Health::report`] says so.
+    /// A tablet's health for routers. None if it was silent at the last tick. It does not depend on the report's age,
+    /// so it changes only when [`Health::tick`] or [`Health::report`] says so.
     pub fn service(&self, alias: &TabletAlias) -> Option<Service> {
         let tablet = self.tablets.get(alias)?;
         (!self.silent.contains(alias)).then(|| service(&tablet.report))
     }
 }
 
-/// Whether a report was made before the one that is known: what only grows is smaller in it.
+/// Whether a report is a delayed one: its promised epoch or its incarnation is lower than in the stored report.
 fn is_late(before: &TabletHealth, report: &Report, now: Now) -> bool {
     let older =
         report.promised < before.report.promised || report.incarnation < before.report.incarnation;
     older && now.monotonic_ms.saturating_sub(before.received_ms) <= LATE_REPORT_MS
 }
 
-/// Whether its mysqld runs and hears a source.
+/// Whether the tablet's mysqld is running with a connected replication IO thread.
 pub fn receives(report: &Report) -> bool {
     let replication = report.replication.as_ref();
     report.mysqld == MysqldState::Running && replication.is_some_and(|r| r.io == ThreadState::On)
 }
 
-/// A write that waits for acknowledgements is in the binary log: it tells of the ackers. One that is refused does not hang.
+/// Whether test writes hang locally. A refused write does not count, nor a logged one that waits for ackers.
 fn writes_hang(report: &Report) -> bool {
     let causes = [WriteCause::Unknown, WriteCause::DiskSpace];
     write_cause(report).is_some_and(|cause| causes.contains(&cause))
@@ -346,7 +346,7 @@ fn hears_source(report: &Report) -> bool {
     replication.is_some_and(Replication::hears_source)
 }
 
-/// The same where nobody has told it to stop listening.
+/// Whether the tablet has lost contact with its source although its IO thread was not stopped.
 fn misses_source(report: &Report) -> bool {
     let replication = report.replication.as_ref();
     has_lost_source(report) && replication.is_some_and(|r| r.io != ThreadState::Off)
@@ -364,7 +364,7 @@ fn service(report: &Report) -> Service {
     let running = report.mysqld == MysqldState::Running;
     let replication = report.replication.as_ref();
     Service {
-        // With a bad disk it soon tells the past.
+        // A replica with a bad disk will soon serve stale data.
         replicates: running
             && !report.has_bad_disk()
             && replication.is_some_and(|r| {

@@ -73,18 +73,17 @@ pub use transaction_mode::set_transaction_mode;
 pub use users::{Alteration, alter_user, create_user, drop_user};
 pub use vschema::{alter_vschema, apply_vschema, replace_vschema, vschema_change};
 
-/// Statements of one schema change.
+/// The maximum number of statements in one schema change.
 pub const STATEMENTS_MAX: usize = 4_096;
-/// Schema changes that may wait at the same time.
+/// The maximum number of schema changes that may be pending at the same time.
 pub const PENDING_MAX: usize = 100;
 
 fn command(request_id: &str, changes: Vec<Change>, event: AuditEvent) -> Command {
     Command::new(request_id.to_owned(), changes, vec![event])
 }
 
-/// A refusal as a command, to be told when it is applied: then it stands under the request's id, and an earlier attempt of the same
-/// request that is still on its way cannot take effect after its caller was told that it did not. None as long as there is a member
-/// that does not understand it.
+/// Wraps a refusal in a command, so that it is stored under the request id. A delayed earlier attempt of the request
+/// then cannot take effect after the caller was told that it failed. None while any member lacks support for this.
 pub(crate) fn refused(state: &State, request_id: &str, refusal: &Refusal) -> Option<Command> {
     let understood = state.format >= format::REFUSALS;
     understood.then(|| Command::refusal(request_id.to_owned(), refusal.clone()))
@@ -100,7 +99,7 @@ fn event(now: Now, kind: EventKind, key: &RecordKey, message: String) -> AuditEv
     }
 }
 
-/// A new unsharded keyspace on a replica set; on the only one if none is named.
+/// Creates an unsharded keyspace on the named replica set or, if none is named, on the only one.
 pub fn create_keyspace(
     state: &State,
     name: &KeyspaceName,
@@ -135,7 +134,7 @@ pub fn create_keyspace(
 
 fn check_new_name(state: &State, name: &KeyspaceName) -> Result<(), Refusal> {
     let same = |other: &str| other.eq_ignore_ascii_case(name.as_str());
-    // Servers with lower_case_table_names would take both for one schema.
+    // Servers with lower_case_table_names would treat names that differ only in case as one schema.
     if let Some(name) = state.keyspaces.keys().find(|it| same(it.as_str())) {
         return Err(Refusal::Exists {
             reason: format!("keyspace {name} exists already"),
@@ -161,7 +160,7 @@ fn is_system_schema(name: &KeyspaceName) -> bool {
     .any(|it| it.eq_ignore_ascii_case(name.as_str()))
 }
 
-/// A keyspace goes from the records, with its shards, vschema and schema changes. Its rows stay in MySQL.
+/// Deletes the records of a keyspace, with its shards, vschema and schema changes. Its rows stay in MySQL.
 pub fn delete_keyspace(
     state: &State,
     name: &KeyspaceName,
@@ -201,8 +200,8 @@ pub fn delete_keyspace(
     whole(command(request_id, changes, event))
 }
 
-/// Refuses to delete a keyspace that somebody else changed since `expected` (zero: whatever it is), or, unless forced, one
-/// whose tables are in use by a vschema.
+/// Refuses to delete a keyspace whose revision is not `expected` (zero accepts any) or, unless forced, one whose tables
+/// are in use by a vschema.
 pub fn check_deletion(
     state: &State,
     name: &KeyspaceName,
@@ -230,7 +229,7 @@ pub fn check_deletion(
     Ok(())
 }
 
-/// CREATE DATABASE on this replica set, or without one DROP DATABASE, as a user of a router has sent it.
+/// Handles an SQL user's CREATE DATABASE on the replica set `home`, or DROP DATABASE if `home` is None.
 pub fn keyspace_by_sql(
     state: &State,
     name: &KeyspaceName,
@@ -259,7 +258,7 @@ fn nobody_fit(situation: &Situation<'_>, primary: &TabletAlias) -> String {
     format!("no acker can take over now: {}", reasons.join("; "))
 }
 
-/// A planned change of the primary; to the best acker if nobody is named.
+/// Starts a switchover to `candidate`, or to the best acker if none is named.
 pub fn switchover(
     state: &State,
     health: &Health,
@@ -320,7 +319,7 @@ pub fn switchover(
     Ok(command(request_id, changes, event))
 }
 
-/// Another policy for a replica set. Fewer acknowledgements count at once, more when a row has them.
+/// Changes a set's durability policy. Fewer acknowledgements apply at once, more only after a test write has got them.
 pub fn set_durability(
     state: &State,
     set: &ReplicaSetName,
@@ -340,7 +339,7 @@ pub fn set_durability(
     } = old.durability;
     let acks = acks.unwrap_or(old.raising.map_or(before, |raising| raising.acks));
     let cross_cell = cross_cell.unwrap_or(was_cross_cell);
-    // A new primary may wait to open for more acknowledgements than there will ever be.
+    // A weaker policy is also allowed while establishing: the new primary may be waiting for too many acknowledgements.
     let is_weaker = acks <= before && (was_cross_cell || !cross_cell);
     let may_change = old.phase == Phase::Stable || is_weaker && old.phase == Phase::Establishing;
     if !may_change {
@@ -376,7 +375,7 @@ pub fn set_durability(
     Ok(command(request_id, changes, event))
 }
 
-/// Refuses a policy under which some tablet could not be primary: a failover might need just that one.
+/// Refuses a policy under which some tablet could not be primary, because a failover might need that tablet.
 fn enough_tablets(state: &State, set: &ReplicaSetName, policy: Durability) -> Result<(), Refusal> {
     let members = SetMembers::of(state);
     let promotable = || {
@@ -399,7 +398,7 @@ fn enough_tablets(state: &State, set: &ReplicaSetName, policy: Durability) -> Re
     Ok(())
 }
 
-/// DDL for a keyspace, carried out by the primaries of its shards.
+/// Starts a schema change: DDL that the primaries of the keyspace's shards carry out.
 pub fn apply_schema(
     state: &State,
     health: &Health,

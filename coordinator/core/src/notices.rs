@@ -19,7 +19,7 @@ pub struct Notices {
 }
 
 impl Notices {
-    /// The next event for the audit.
+    /// The next audit event that this report calls for, if any.
     pub fn next(&mut self, state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
         let unprotected = self.unprotected.next_event(state, now, report);
         let lost = self.lost.next_event(state, now, report);

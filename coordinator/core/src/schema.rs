@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Finished schema changes that are kept for people to read.
+/// How many finished schema changes are kept for operators to read.
 pub const FINISHED_KEPT_MAX: usize = 1_000;
 
 /// The commit that finishes a pending schema change, if its outcome is known.
@@ -55,7 +55,7 @@ pub fn finish(
     Some((changes, event))
 }
 
-/// Why the primaries of a keyspace must not change its schema now: what a newer MySQL carries out may stop an older replica.
+/// Why a keyspace's schema must not be changed now: DDL from a newer primary may stop an older replica.
 pub fn unproven(state: &State, health: &Health, keyspace: &KeyspaceName) -> Option<String> {
     let version = |alias: &TabletAlias| health.get(alias)?.report.mysql_version;
     let sets = state.shards_in(keyspace).map(|it| &it.value.replica_set);
@@ -74,7 +74,7 @@ pub fn unproven(state: &State, health: &Health, keyspace: &KeyspaceName) -> Opti
         })
 }
 
-/// Puts the shards of a change's keyspace again as they are: their new revision makes the agents' desired states newer.
+/// Rewrites the keyspace's shard records unchanged, so that their new revision raises the agents' generation.
 pub fn touch_shards<'a>(
     state: &'a State,
     change: &'a SchemaChange,
@@ -105,7 +105,7 @@ fn outcome(
     (!waiting).then_some(SchemaChangeStatus::Done)
 }
 
-/// What the primary of a set says about the change: nothing yet, done, or an error.
+/// The primary's result for a schema change: None if not reported yet, `Some(None)` if done, or else its error.
 fn result(
     state: &State,
     health: &Health,

@@ -59,7 +59,7 @@ mod vschemas;
 mod workflows;
 mod writes;
 
-/// Writes are held for this tablet to take over.
+/// The phase of a switchover to this tablet in which writes are held.
 fn handing_over_to(index: u32) -> Phase {
     Phase::Switching {
         candidate: alias(index),
@@ -67,7 +67,7 @@ fn handing_over_to(index: u32) -> Phase {
     }
 }
 
-/// `A` to `C` are the servers of tablets 0 to 2.
+/// Parses a GTID set in which `A` to `C` stand for the server UUIDs of tablets 0 to 2.
 fn gtids(text: &str) -> GtidSet {
     let uuid = |n: u8| format!("{n:08x}-0000-0000-0000-000000000000");
     text.replace('A', &uuid(10))
@@ -81,7 +81,7 @@ fn alias(index: u32) -> TabletAlias {
     format!("zone1-{}", 100 + index).parse().unwrap()
 }
 
-/// With which it replicates.
+/// The replication account of this tablet.
 fn account(index: u32) -> String {
     replication_user(&alias(index), &endpoint(index))
 }
@@ -97,7 +97,7 @@ fn set_name(number: u32) -> ReplicaSetName {
     format!("rs-{number}").parse().unwrap()
 }
 
-/// Tablets 0 to 2 belong to rs-0, 3 to 5 to rs-1, and so on.
+/// The report of a new tablet. Tablets 0 to 2 belong to rs-0, 3 to 5 to rs-1, and so on.
 fn fresh_report(index: u32) -> Report {
     let tablet = Tablet {
         alias: alias(index),
@@ -119,13 +119,13 @@ fn fresh_report(index: u32) -> Report {
     }
 }
 
-/// A leading core and the reports of its tablets.
+/// A test fixture: a leader's core and the reports of its tablets.
 struct Stage {
     core: Core,
     now: Now,
     index: u64,
     reports: BTreeMap<u32, Report>,
-    /// What was sent and published since the last look.
+    /// The core's effects since the test last inspected them.
     effects: Vec<Effect>,
 }
 
@@ -156,7 +156,7 @@ impl Stage {
         Self::empty(format::FIRST).with_stable(sets)
     }
 
-    /// One of them, in a group of this format.
+    /// One stable replica set of three tablets, in a group of this format.
     fn stable_in(format: u32) -> Self {
         Self::empty(format).with_stable(1)
     }
@@ -179,7 +179,7 @@ impl Stage {
         stage
     }
 
-    /// One event; what it proposes is committed at once.
+    /// Passes one event to the core, and commits its proposals at once.
     fn step(&mut self, event: Event) {
         let mut queue = self.core.step(self.now, event);
         while !queue.is_empty() {
@@ -200,7 +200,7 @@ impl Stage {
         }
     }
 
-    /// An operator's command.
+    /// Commits an operator's command, and returns its outcome.
     fn submit(&mut self, command: Command) -> Result<Revision, Refusal> {
         self.index += 1;
         let (index, id) = (self.index, command.request_id.clone());
@@ -240,7 +240,7 @@ impl Stage {
         }
     }
 
-    /// What routers should know now, made from nothing.
+    /// Computes the current routing snapshot from scratch.
     fn scratch_routes(&self) -> RoutingSnapshot {
         routing::snapshot(Sources {
             state: &self.core.state,
@@ -250,7 +250,7 @@ impl Stage {
         })
     }
 
-    /// Time passes in steps of ticks; those who are not named report every 200 ms.
+    /// Advances the clock tick by tick. All tablets except those in `silent` report every 200 ms.
     fn pass(&mut self, total_ms: u64, silent: &[u32]) {
         for elapsed_ms in (TICK_MS..=total_ms).step_by(TICK_MS as usize) {
             self.now.monotonic_ms += TICK_MS;
@@ -292,7 +292,7 @@ impl Stage {
         });
     }
 
-    /// A tablet that was away follows another, and has what that one has.
+    /// Brings a tablet back after a restart, as a replica of `source` with the GTID set `sets`.
     fn come_back(&mut self, index: u32, source: u32, sets: &str) {
         let mut report = fresh_report(index);
         report.incarnation = Incarnation(2);

@@ -34,17 +34,17 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus};
 
-/// The service.
+/// The gRPC service `Admin`.
 pub struct Admin {
     node: Handle,
     streams: Arc<Streams>,
     routers: Arc<Routers>,
-    /// Drains of two tablets change different records, so they would not conflict in the log.
+    /// Serializes exclusive drains. Drains of two tablets change different records, so they do not conflict in the log.
     exclusive_drain: tokio::sync::Mutex<()>,
 }
 
 impl Admin {
-    /// The service of this node; agents are asked over `streams`.
+    /// Creates the service. Requests to agents go over `streams`.
     pub fn new(node: Handle, streams: Arc<Streams>, routers: Arc<Routers>) -> Self {
         Self {
             node,
@@ -82,7 +82,7 @@ fn alias(field: &str, text: &str) -> Result<Option<TabletAlias>, Status> {
     parse_unless_empty(field, text).map_err(|error| error::of_conversion(&error))
 }
 
-/// The schema change that a request made: by its command, or, where an earlier try of the request did it, by its contents.
+/// The id of the schema change that a request created: from its command or, for a retried request, by its statements.
 fn schema_change_id(
     state: &State,
     command: Option<&Command>,
@@ -213,7 +213,7 @@ impl wire::admin_server::Admin for Admin {
         let (streams, status) = (Arc::clone(&self.streams), self.node.status());
         let make = move |core: &Core, id: &str, now| {
             let made = core.desk(now).follow(&follow, id);
-            // Before the commit, which sends agents their orders; and not for a request that is refused.
+            // Unless the request is refused, the password is stored before the commit sends agents desired states.
             made.inspect(|_| streams.passwords.keep(&follow, status.borrow().term))
         };
         answer(self.write(request.request_id, make).await?)

@@ -21,24 +21,24 @@ use tonic::{Status, transport::server::TcpConnectInfo};
 use super::{error, roles::right};
 use crate::node::Handle;
 
-/// Calls of one connection that are worked on at a time: as many as profit from being written together.
+/// The limit of concurrent calls for one connection: as many as benefit from being written in one batch.
 const RUNNING_PER_CONNECTION_MAX: usize = 128;
-/// Calls of one connection that wait for their turn.
+/// The limit of queued calls for one connection.
 const WAITING_PER_CONNECTION_MAX: usize = 64;
-/// Calls of all connections that are worked on at a time: far below what the node's queue holds, so that reports of agents find
-/// room in it and what they wait behind is answered within a few turns of its loop.
+/// The limit of concurrent calls for all connections. It is far below the capacity of the node's queue, so that agents'
+/// reports fit in it and wait only a few iterations of the loop.
 const RUNNING_MAX: usize = 1_024;
-/// How long a call waits for its turn: beyond, its caller has better things to do than to wait.
+/// How long a call may wait in the queue before it is refused.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where a caller says how long it waits.
+/// The request header with the caller's timeout.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 
 tokio::task_local! {
-    /// Until when the caller of this call waits, on the node's monotonic clock.
+    /// The deadline of the current call, on the node's monotonic clock.
     static DEADLINE_MS: Option<u64>;
 }
 
-/// Until when the caller waits for whom this task works; None: as long as it takes.
+/// The deadline of the call that this task serves. None if it has no timeout.
 pub(super) fn deadline_ms() -> Option<u64> {
     DEADLINE_MS
         .try_with(|deadline_ms| *deadline_ms)
@@ -46,20 +46,20 @@ pub(super) fn deadline_ms() -> Option<u64> {
         .flatten()
 }
 
-/// For every call of an operator or a viewer: waits for the call's turn, and remembers until when its caller waits.
+/// Middleware for calls of operators and viewers: waits until the call is admitted, and stores its deadline.
 pub(super) async fn admit(
     State(admission): State<Admission>,
     request: Request<Body>,
     next: Next,
 ) -> Response<Body> {
-    // The table of roles says whose call it is, so that no service can be forgotten here.
+    // The table of roles decides which calls are limited, so that no service can be forgotten here.
     let method = request.uri().path().trim_start_matches('/');
     if !right(method).is_some_and(|(_, right)| right.audited()) {
         return next.run(request).await;
     }
     let deadline_ms = timeout_of(request.headers()).map(Handle::deadline_in);
     let info = request.extensions().get::<TcpConnectInfo>();
-    // Callers of whom nothing is known share one line.
+    // Callers with an unknown address share one queue.
     let connection = info.and_then(TcpConnectInfo::remote_addr);
     let turn = match admission.enter(connection) {
         Ok(turn) => turn,
@@ -75,7 +75,7 @@ fn busy(why: &str) -> Status {
     error::exhausted(format!("{why}: try again in a moment"))
 }
 
-/// How long the caller waits, as gRPC writes it: up to eight digits and a unit.
+/// Parses the gRPC timeout header: up to eight digits and a unit.
 fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT_HEADER)?.to_str().ok()?;
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -93,7 +93,7 @@ fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
 
 type Connection = Option<SocketAddr>;
 
-/// One connection's calls.
+/// The running and queued calls of one connection.
 #[derive(Default)]
 struct ConnectionQueue {
     running: usize,
@@ -104,18 +104,18 @@ struct ConnectionQueue {
 struct Turns {
     running: usize,
     lines: BTreeMap<Connection, ConnectionQueue>,
-    /// The connections of whom somebody waits, in the order of their turns.
+    /// The connections that have queued calls, in round-robin order.
     order: VecDeque<Connection>,
 }
 
-/// Who runs and who waits.
+/// Tracks the running and queued calls of all connections.
 #[derive(Clone, Default)]
 pub struct Admission {
     turns: Arc<Mutex<Turns>>,
 }
 
 impl Admission {
-    /// A turn for one call; refused if too many of its connection wait already.
+    /// Queues a call. Fails if its connection has too many queued calls already.
     fn enter(&self, connection: Connection) -> Result<WaitingCall, Status> {
         let (sender, receiver) = oneshot::channel();
         let mut turns = self.lock();
@@ -148,7 +148,7 @@ impl Admission {
 }
 
 impl Turns {
-    /// Lets in whoever may run, one of each connection in turn.
+    /// Admits queued calls up to the limits, round-robin over the connections.
     fn start(&mut self) {
         let mut passed = 0;
         while self.running < RUNNING_MAX
@@ -167,7 +167,7 @@ impl Turns {
             if !line.waiting.is_empty() {
                 self.order.push_back(connection);
             }
-            // Who waited may have gone.
+            // The queued call may have been cancelled.
             if next.is_some_and(|sender| sender.send(()).is_ok()) {
                 line.running += 1;
                 self.running += 1;
@@ -185,7 +185,7 @@ impl Turns {
         self.forget(connection);
     }
 
-    /// A connection without calls is not remembered.
+    /// Removes the entry of a connection that has no calls.
     fn forget(&mut self, connection: Connection) {
         let line = self.lines.get(&connection);
         if line.is_some_and(|line| line.running == 0 && line.waiting.is_empty()) {
@@ -194,7 +194,7 @@ impl Turns {
     }
 }
 
-/// A call that waits, or has just been let in.
+/// A call that is queued, or has just been admitted.
 struct WaitingCall {
     admission: Admission,
     connection: Connection,
@@ -203,7 +203,7 @@ struct WaitingCall {
 
 impl WaitingCall {
     async fn come(mut self) -> RunningCall {
-        // The sender is kept until it is used.
+        // This cannot fail: the sender is never dropped before it has sent.
         drop((&mut self.receiver).await);
         RunningCall {
             admission: self.admission.clone(),
@@ -213,7 +213,7 @@ impl WaitingCall {
 }
 
 impl Drop for WaitingCall {
-    /// Its turn came, and nobody was there any more to take it.
+    /// Frees the slot if the call was admitted but cancelled before it began.
     fn drop(&mut self) {
         self.receiver.close();
         if self.receiver.try_recv().is_ok() {
@@ -222,7 +222,7 @@ impl Drop for WaitingCall {
     }
 }
 
-/// A call that is worked on; its end is the next one's turn.
+/// The slot of a running call. Dropping it admits the next call.
 struct RunningCall {
     admission: Admission,
     connection: Connection,

@@ -26,9 +26,9 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus};
 
-/// An agent says who it is at once.
+/// How long to wait for the first report, which identifies the agent and is sent at once.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Agents report several times a second; a stream that is silent for so long is dead, also when the network does not say so.
+/// A stream that is silent this long is dead, even if its connection is open. Agents report several times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[tonic::async_trait]
@@ -64,7 +64,7 @@ struct Link {
     knows_requests: bool,
 }
 
-/// Gives the alias back however the stream ends.
+/// Releases the stream's claim on its alias when dropped.
 struct AliasGuard {
     claim: Claim,
     streams: Arc<Streams>,
@@ -83,7 +83,7 @@ impl Drop for AliasGuard {
 }
 
 impl Link {
-    /// Serves until there is a reason to end.
+    /// Serves the stream, and returns the status with which it ends.
     async fn run(mut self) -> Result<Infallible, Status> {
         let late = |_| Status::deadline_exceeded("timed out waiting for the agent's first report");
         let first = timeout(FIRST_REPORT_TIMEOUT, self.next()).await;
@@ -107,7 +107,7 @@ impl Link {
 
     async fn serve(&mut self, claim: &mut Claim) -> Result<Infallible, Status> {
         let mut desired = self.service.node.desired(&claim.alias);
-        // What was published before this stream is its first message.
+        // A desired state that was published before the stream opened is sent first.
         desired.mark_changed();
         let mut unsent = false;
         let mut unsent_request = None;
@@ -132,7 +132,7 @@ impl Link {
                 }
                 permit = outgoing.reserve(), if unsent || unsent_request.is_some() => {
                     let permit = permit.map_err(|_| Status::cancelled("the agent has disconnected"))?;
-                    // A question waits for what the agent is to do, and is seldom.
+                    // Desired states are sent before operators' requests, which are rare.
                     if std::mem::take(&mut unsent) {
                         if let Some(newest) = desired.borrow_and_update().as_deref() {
                             permit.send(Box::new(Ok(self.message(newest))));
@@ -176,7 +176,7 @@ impl Link {
         }
     }
 
-    /// The next message; cancelling it loses nothing.
+    /// Receives the next message. Cancel-safe.
     async fn next(&mut self) -> Result<AgentEvent, Status> {
         let message = self.incoming.message().await?;
         let message = message.ok_or_else(|| Status::cancelled("the agent has ended its stream"))?;
@@ -211,7 +211,8 @@ impl Link {
         Err(error::stopping())
     }
 
-    /// The core may not listen to this tablet; its agent should know why. Asked after a report, which is taken before.
+    /// Fails with the reason if the core refuses this tablet. Call it after handing in a report, which is processed
+    /// first.
     async fn refused(&self, claim: &Claim) -> Result<(), Status> {
         let alias = claim.alias.clone();
         let look = self.service.node.read(false, move |core, _| {
@@ -225,7 +226,7 @@ impl Link {
     }
 }
 
-/// What an agent says.
+/// A message from an agent.
 enum AgentEvent {
     Report(Box<Report>),
     Answer(Box<SessionAnswer>),

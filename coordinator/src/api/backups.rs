@@ -32,12 +32,12 @@ mod view;
 
 pub use view::of_set;
 
-/// The leader's own decisions write the same records, several in a row when a backup begins.
+/// How often a conflicting write is tried. The leader writes the same records, several times when a backup begins.
 const CONFLICTS_MAX: usize = 8;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// The service.
+/// The gRPC service `Backups`.
 pub struct Backups {
     node: Handle,
     stores: Arc<Stores>,

@@ -13,22 +13,22 @@ use vt_tls::{
     role::{Identity, Role},
 };
 
-/// Under this name an audit event says who asked for what it tells.
+/// The name of the evidence in an audit event that identifies the caller.
 pub const REQUESTED_BY: &str = "requested_by";
 
 tokio::task_local! {
     static CALL: Arc<Call>;
 }
 
-/// One call.
+/// The caller and subject of one API call.
 pub struct Call {
     peer: Peer,
     method: &'static str,
-    /// Why, where the caller was asked for that.
+    /// The reason that the caller gave, if one was required.
     pub reason: Option<String>,
     /// The SQL user on whose behalf a router asks.
     pub user: Option<UserName>,
-    /// Its request id and what it is about, once the request has been read.
+    /// The request id and the subject, set once the request has been read.
     noted: Mutex<(String, String)>,
 }
 
@@ -51,18 +51,18 @@ impl Call {
         self.peer.address.ip().to_canonical()
     }
 
-    /// None in plaintext.
+    /// The identity in the caller's certificate. None without TLS.
     pub fn identity(&self) -> Option<&Identity> {
         self.peer.identity.as_ref()
     }
 
-    /// The role as it stands in the certificate.
+    /// The role name in the caller's certificate, or `plaintext`.
     pub fn role(&self) -> &str {
         let identity = self.peer.identity.as_ref();
         identity.map_or("plaintext", |identity| &identity.unit)
     }
 
-    /// In plaintext nobody can say who he is, and everybody may do everything.
+    /// Whether the caller is an operator. Without TLS there is no authentication, and every caller is one.
     pub fn is_operator(&self) -> bool {
         let identity = self.peer.identity.as_ref();
         identity.is_none_or(|it| it.role == Some(Role::Operator))
@@ -74,7 +74,7 @@ impl Call {
         identity.map_or("", |identity| &identity.name)
     }
 
-    /// As audit events name the caller.
+    /// Describes the caller for audit events.
     pub fn who(&self) -> String {
         let space = if self.name().is_empty() { "" } else { " " };
         let user = self.user.as_ref().map(|it| format!("user {it} through "));
@@ -98,20 +98,20 @@ impl Call {
     }
 }
 
-/// Serves a call; what is called inside knows whose it is.
+/// Runs `serving` with `call` as the task's current call.
 pub async fn within<T>(call: Arc<Call>, serving: impl Future<Output = T>) -> T {
     CALL.scope(call, serving).await
 }
 
-/// The message of a request, noted for the audit.
+/// Unwraps a request, and records its id and subject for the audit log.
 pub fn take<T: Subject>(request: Request<T>) -> T {
     let message = request.into_inner();
-    // Outside of a call, as in tests of a service alone, there is nobody to note it for.
+    // There is no current call when a test uses a service directly.
     let _ = CALL.try_with(|call| call.note(message.request_id().to_owned(), message.subject()));
     message
 }
 
-/// The call that is served here; none in tests of a service alone.
+/// The call that this task serves. None when a test uses a service directly.
 pub fn current() -> Option<Arc<Call>> {
     CALL.try_with(Arc::clone).ok()
 }
@@ -121,7 +121,7 @@ pub fn is_viewer() -> bool {
     current().is_some_and(|call| !call.is_operator())
 }
 
-/// The same command, whose audit events say who asked for it.
+/// Adds the caller to the audit events of a command.
 #[must_use]
 pub fn signed(mut command: Command, call: Option<&Call>) -> Command {
     if let Some(call) = call
@@ -140,14 +140,14 @@ pub fn signed(mut command: Command, call: Option<&Call>) -> Command {
     command
 }
 
-/// What the audit says of a request.
+/// The parts of a request that go into the audit log.
 pub trait Subject {
-    /// Empty where requests of this kind have none.
+    /// The request id. Empty if this kind of request has none.
     fn request_id(&self) -> &str {
         ""
     }
 
-    /// The record it is about, as in `keyspace/commerce`; empty where it is about none.
+    /// The record that the request is about, such as `keyspace/commerce`. Empty if there is none.
     fn subject(&self) -> String {
         String::new()
     }
@@ -160,7 +160,7 @@ fn of(kind: &str, name: &str) -> String {
     }
 }
 
-/// `message: kind, field that names the record[, request_id]`.
+/// Implements [`Subject`]. Each line is `message: kind, field that names the record[, request_id]`.
 macro_rules! subjects {
     ($($message:ident: $kind:literal $field:ident $($request_id:ident)?;)*) => {
         $(impl Subject for wire::$message {
@@ -294,7 +294,7 @@ impl Subject for wire::WatchRecordsRequest {
     }
 }
 
-/// The first, and how many more. What is no key is refused later; here it is a question mark.
+/// The first key and the number of further ones. An invalid key is shown as `?`, and refused later.
 fn of_keys(mut keys: impl ExactSizeIterator<Item = Option<wire::RecordKey>>) -> String {
     let Some(first) = keys.next() else {
         return String::new();

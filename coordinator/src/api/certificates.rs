@@ -32,16 +32,16 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus};
 
-/// The list is read in the loop that decides failovers, at most so often.
+/// The minimum pause between reads of the revocation list, which run in the loop that decides failovers.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
-/// For another member's handshake, and for this member's own list to change.
+/// The timeout for another member's TLS handshake, and for this member's revocation list to update.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// A link's record outlasts the link by this, because the clocks of the coordinators may differ.
+/// A console link's revocation is kept this long after the link expires, because coordinators' clocks may differ.
 const LINK_MARGIN_MS: u64 = 3_600_000;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// Runs as long as the coordinator does. The list becomes known once the member has applied its stored log.
+/// Keeps `revoked` up to date while the coordinator runs. The list is known once the member has applied its stored log.
 pub async fn follow_revocations(node: Handle, revoked: Revoked) {
     let mut newest = node.changes().newest();
     loop {
@@ -63,11 +63,11 @@ pub async fn follow_revocations(node: Handle, revoked: Revoked) {
 
 pub struct Certificates {
     node: Handle,
-    /// None: plaintext.
+    /// None without TLS.
     tls: Option<Live>,
     holders: Holders,
-    /// Two revocations write different records, so they would not conflict in the log. Together they could lock out
-    /// both operators, or a majority.
+    /// Serializes revocations. They write different records, so they would not conflict in the log, and two together
+    /// could lock out both operators or a majority.
     turn: Mutex<()>,
 }
 
@@ -99,7 +99,7 @@ impl Certificates {
         all.into_iter().map(view).collect()
     }
 
-    /// Each member is asked anew, because an open connection may still use a certificate that has been replaced.
+    /// The members and their certificates. It connects anew, because an open connection may use a replaced certificate.
     async fn members(&self, tls: &Live) -> Vec<Member> {
         let status = self.node.status().borrow().clone();
         let mut asked = JoinSet::new();

@@ -22,7 +22,7 @@ use crate::node::{Handle, MemberStatus, NodeStatus, TransferError};
 
 type Answer = Result<Response<wire::CoordinatorResponse>, Status>;
 
-/// The group as it is and as it should be.
+/// Lists the coordinators with their actual and desired membership.
 pub(super) async fn list(
     node: &Handle,
     request: wire::ListCoordinatorsRequest,
@@ -121,7 +121,7 @@ fn answer(revision: u64, id: u64) -> Answer {
     Ok(Response::new(wire::CoordinatorResponse { revision, id }))
 }
 
-/// The id that the new one was given: by the command, or, where an earlier try of the request made it, by its address.
+/// Returns the id of the new coordinator: from the command or, for a retried request, by its address.
 async fn joined(node: &Handle, written: Written, address: String) -> Answer {
     let Written { revision, command } = written;
     if let Some(id) = command.as_ref().and_then(created) {

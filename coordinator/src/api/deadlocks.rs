@@ -11,14 +11,14 @@ use super::{
     routers::Routers,
 };
 
-/// Sessions whose statement is younger are left out. It is below `PAUSE`, so the second look has all that waited at the first.
+/// Sessions with a younger statement are ignored. It is below `PAUSE`, so the second poll has all waiters of the first.
 const WAITING_MS: u64 = 50;
 /// InnoDB refreshes its list of transactions only after 100 ms without a reader.
 const PAUSE: Duration = Duration::from_millis(150);
-/// An agent that is slower is left out, so that it does not delay the others' deadlocks.
+/// An agent that answers later than this is left out, so that it does not delay resolving other deadlocks.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Clones share the one search that may run.
+/// Starts deadlock searches. Only one runs at a time, across all clones.
 #[derive(Clone)]
 pub struct DeadlockSearch(Arc<Semaphore>);
 
@@ -29,7 +29,7 @@ impl Default for DeadlockSearch {
 }
 
 impl DeadlockSearch {
-    /// Does nothing while one runs: the router asks again.
+    /// Starts a search unless one is running; the router will ask again.
     pub fn start(&self, routers: &Arc<Routers>) {
         let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else {
             return;

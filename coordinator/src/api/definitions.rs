@@ -14,17 +14,17 @@ use vt_proto::{
 use super::{error, routers::Routers};
 use crate::node::{Handle, NodeStatus};
 
-/// Routers connect to a new leader within about a second.
+/// How long to wait for a router. Routers connect to a new leader within about a second.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(2);
 const JOIN_PAUSE: Duration = Duration::from_millis(100);
-/// `vtctl` of release 0.3 waits 10 s for an answer.
+/// The time limit of the check. `vtctl` of release 0.3 waits 10 s for an answer.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(6);
-/// A vschema gets one more second for each of these.
+/// The time limit grows by one second for every this many bytes of vschema.
 const BYTES_PER_SECOND: usize = 10_000;
 /// The check of DDL may search a table for duplicates, and `vtctl` waits longer for it.
 const DDL_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What is to change.
+/// The vschema or DDL change to check.
 pub enum Change {
     Vschema {
         tables: Vec<(String, String)>,
@@ -102,8 +102,8 @@ pub async fn check(
     Err(error::of_refusal(&Refusal::Invalid { reason }))
 }
 
-/// Returns when the connected routers have this revision, or after a second. One with an older vschema would put the rows of a new
-/// table into the first shard.
+/// Returns when the connected routers have this revision, or after a second. A router with an older vschema would put
+/// the rows of a new table into the first shard.
 pub async fn await_routers(routers: &Routers, revision: u64) -> SessionAnswers {
     let check = DefinitionCheck {
         revision,

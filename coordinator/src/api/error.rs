@@ -11,12 +11,12 @@ use vt_proto::convert::{ConvertError, parse};
 
 use crate::node::{ReadError, WriteError};
 
-/// Names the leader's address.
+/// The metadata key for the leader's address.
 pub const LEADER_KEY: &str = "vitrail-leader";
-/// `true` where the same request, with the same request id, may be sent again.
+/// The metadata key that is `true` if the request may be retried with the same request id.
 pub const RETRYABLE_KEY: &str = "vitrail-retryable";
 
-/// This member does not lead. With the leader's address callers go there; without one they ask again.
+/// The error of a member that is not the leader. Callers go to the leader's address if there is one, or else retry.
 pub fn not_leader(leader: Option<String>) -> Status {
     match leader.filter(|leader| !leader.is_empty()) {
         Some(leader) => {
@@ -27,7 +27,7 @@ pub fn not_leader(leader: Option<String>) -> Status {
     }
 }
 
-/// It was not done, or perhaps; the same request may be sent again.
+/// A retryable error. The request may or may not have taken effect.
 pub fn retry(message: String) -> Status {
     with(Code::Unavailable, message, RETRYABLE_KEY, "true")
 }
@@ -36,12 +36,12 @@ pub fn stopping() -> Status {
     retry("this coordinator is stopping".to_owned())
 }
 
-/// It was not even begun; the same request may be sent again.
+/// A retryable error for a request that was not started.
 pub fn exhausted(message: String) -> Status {
     with(Code::ResourceExhausted, message, RETRYABLE_KEY, "true")
 }
 
-/// What a write came to.
+/// The gRPC status for a failed write.
 pub fn of_write(error: WriteError) -> Status {
     match error {
         WriteError::NotLeader { leader } => not_leader(leader),
@@ -54,7 +54,7 @@ pub fn of_write(error: WriteError) -> Status {
     }
 }
 
-/// Why a read was not answered.
+/// The gRPC status for a failed read.
 pub fn of_read(error: ReadError) -> Status {
     match error {
         ReadError::NotLeader { leader } => not_leader(leader),
@@ -62,7 +62,7 @@ pub fn of_read(error: ReadError) -> Status {
     }
 }
 
-/// Why the core refuses.
+/// The gRPC status for a refusal of the core.
 pub fn of_refusal(refusal: &Refusal) -> Status {
     match refusal {
         Refusal::Conflict { .. } => Status::aborted(refusal.to_string()),
@@ -72,7 +72,7 @@ pub fn of_refusal(refusal: &Refusal) -> Status {
     }
 }
 
-/// A message that cannot be understood.
+/// The gRPC status for an invalid message.
 pub fn of_conversion(error: &ConvertError) -> Status {
     Status::invalid_argument(error.to_string())
 }
@@ -85,7 +85,7 @@ pub fn field<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, Stat
 fn with(code: Code, message: String, key: &'static str, value: &str) -> Status {
     let mut metadata = MetadataMap::new();
     let value = MetadataValue::<Ascii>::try_from(value);
-    // An address that is no header text cannot be followed either; the message still names it.
+    // An address that is not a valid header value is unusable anyway. The message still names it.
     if let Ok(value) = value {
         metadata.insert(MetadataKey::from_static(key), value);
     }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_say_what_to_do_next() {
+    fn write_errors_carry_the_leaders_address_or_a_retry_flag() {
         let conflict = Refusal::Conflict {
             key: RecordKey::SchemaChange(1),
             expected: Revision(1),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_say_what_to_do_next() {
+    fn read_errors_carry_the_leaders_address_or_a_retry_flag() {
         let leader = Some("b:2".to_owned());
         assert_eq!(
             shown(&of_read(ReadError::NotLeader { leader })),

@@ -20,12 +20,12 @@ use super::{
     viewers,
 };
 
-/// The log's part that audits; a filter can send it elsewhere or leave it out.
+/// The log target of audit lines, so that a filter can redirect or drop them.
 const AUDIT: &str = "vt_coordinator::audit";
 
-/// The same services, behind the guard.
+/// Wraps all services in this middleware.
 pub fn guarded(routes: Routes) -> Routes {
-    // One layer for all of it: each costs every call a box or two.
+    // Everything is in one layer, because each layer costs every call an allocation or two.
     let guard = from_fn_with_state(Admission::default(), guard);
     Routes::from(routes.into_axum_router().layer(guard))
 }
@@ -43,7 +43,7 @@ async fn guard(
         let message = format!("this coordinator does not know the call {method}");
         return Status::unimplemented(message).into_http();
     };
-    // Where tonic looks for the address.
+    // tonic reads the peer's address from this extension.
     request.extensions_mut().insert(peer.tcp());
     let refused = refusal(&peer, right, method);
     let call = Arc::new(Call::new(peer, method));
@@ -64,7 +64,7 @@ async fn guard(
     }
 }
 
-/// A change that a router asks for on behalf of an SQL user, with the same audit as an operator's.
+/// Runs a change that a router requests for an SQL user, and audits it like an operator's call.
 pub(super) async fn audited<T>(
     call: Call,
     serving: impl Future<Output = Result<T, Status>>,
@@ -76,7 +76,7 @@ pub(super) async fn audited<T>(
     outcome
 }
 
-/// A call that the console makes for somebody, under the same roles and audit as one by gRPC.
+/// Runs a call for a console user, with the same role check and audit as a gRPC call.
 pub async fn on_behalf(
     peer: Peer,
     method: &str,
@@ -93,9 +93,9 @@ pub async fn on_behalf(
     }
 }
 
-/// Why this caller may not.
+/// The error to return if this caller's role may not call the method.
 fn refusal(peer: &Peer, right: Right, method: &str) -> Option<Status> {
-    // In plaintext nobody can say who he is; it is for loopback alone.
+    // Without TLS there is no identity and every call is allowed. Plaintext is only permitted on loopback.
     let identity = peer.identity.as_ref()?;
     let allowed = right.roles();
     if identity.role.is_some_and(|role| allowed.contains(&role)) {
@@ -113,7 +113,7 @@ fn refusal(peer: &Peer, right: Right, method: &str) -> Option<Status> {
     )))
 }
 
-/// An error stands in the headers; what succeeds says so in the trailers, after this.
+/// The gRPC code of a response. An error is in the headers; success is only in the trailers, which come later.
 fn code(response: &Response<Body>) -> Code {
     let header = response.headers().get("grpc-status");
     header.map_or(Code::Ok, |value| Code::from_bytes(value.as_bytes()))
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn each_right_is_for_its_roles_alone() {
+    fn each_right_is_granted_only_to_its_roles() {
         let rights = [
             (Right::Read, "operator viewer"),
             (Right::Write, "operator"),

@@ -25,7 +25,7 @@ use crate::node::{Handle, NodeStatus};
 /// With fewer tables in all vschemas, checking them is cheaper than copying the state.
 const TABLES_MIN: usize = 200;
 
-/// Differs after any change of the records that the check of a vschema reads.
+/// A value that changes whenever a record that the vschema check reads has changed.
 fn stamp(state: &State) -> [(usize, Option<Revision>); 4] {
     fn of<'a, T: 'a>(
         records: impl ExactSizeIterator<Item = &'a Versioned<T>>,
@@ -40,8 +40,8 @@ fn stamp(state: &State) -> [(usize, Option<Revision>); 4] {
     ]
 }
 
-/// `work`, done ahead on a copy of the state. The returned function gives that result as long as the keyspaces, shards,
-/// vschemas and workflows are unchanged, and otherwise does the work again. `new_tables` is the size of the request.
+/// Runs `work` in advance on a copy of the state. The returned function gives that result while the keyspaces, shards,
+/// vschemas and workflows are unchanged, and otherwise runs `work` again. `new_tables` is the size of the request.
 pub(super) async fn ahead<T, F>(
     node: &Handle,
     new_tables: usize,

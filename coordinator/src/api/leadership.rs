@@ -7,7 +7,7 @@ use tonic::Status;
 use super::{error, require_leader};
 use crate::node::{Handle, NodeStatus};
 
-/// What many streams hold; clones are cheap, and sleep until leadership changes.
+/// Lets a stream wait for the loss of leadership. Clones are cheap, and wake only when leadership changes.
 #[derive(Clone)]
 pub struct Leadership {
     status: watch::Receiver<NodeStatus>,
@@ -15,7 +15,7 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Follows a node until it is gone.
+    /// Watches the node's status until the node stops.
     pub fn of(node: &Handle) -> Self {
         let status = node.status();
         let (sender, leads) = watch::channel(status.borrow().is_leader);

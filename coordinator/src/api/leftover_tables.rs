@@ -16,7 +16,7 @@ use super::{
 };
 use crate::node::Handle;
 
-/// For a keyspace that was just created.
+/// A warning if a newly created keyspace has taken over existing tables.
 pub(super) async fn warning(
     node: &Handle,
     routers: &Routers,
@@ -41,7 +41,7 @@ pub(super) async fn purge(
     let make =
         move |core: &Core, id: &str, now| intent::purge_keyspace(core.state(), &of, &on, id, now);
     write(node, request.request_id, CONFLICTS_MAX, make).await?;
-    // A repeated request writes nothing, and the keyspace may have been created again since the first.
+    // Checked again: a retried request writes nothing, and the keyspace may have been recreated since the first try.
     let look = move |core: &Core, _: &_| intent::purger(core.state(), &name, &set);
     let primary = node.read(true, look).await.map_err(error::of_read)?;
     let primary = primary.map_err(|refusal| error::of_refusal(&refusal))?;

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vt_proto::wire::{BusySession, LockWait, ServerConnection, SessionId};
 
-/// A session by its place in the list, or a connection of none of them.
+/// A session by its index in the list, or a MySQL connection that belongs to no session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Party<'a> {
     Session(usize),
     Other(&'a str, u64),
 }
 
-/// Whom each party waits for.
+/// For each waiting party, the parties that hold the locks that it waits for.
 type Holders<'a> = BTreeMap<Party<'a>, BTreeSet<Party<'a>>>;
 
-/// What all agents have told at about one time.
+/// The sessions and lock waits that all agents reported in one poll.
 #[derive(Default)]
 pub struct LockSample {
     pub sessions: Vec<BusySession>,
@@ -43,7 +43,7 @@ fn holders<'a, 's>(
     holders
 }
 
-/// The sessions of `second` to roll back: the youngest transaction of each cycle whose statements and waits are in both looks.
+/// The sessions of `second` to roll back: the youngest transaction of each cycle that is present in both polls.
 pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySession> {
     let before = BTreeMap::from_iter(first.sessions.iter().map(|it| ((it.link, it.id), it)));
     let mut sessions = Vec::from_iter(&second.sessions);
@@ -53,7 +53,7 @@ pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySe
     let lasting = BTreeSet::from_iter(first.waits.iter().map(key));
     let waits = second.waits.iter().filter(|it| lasting.contains(&key(it)));
     let mut holders = holders(sessions.iter().copied(), waits);
-    // A cycle through a statement that is new waits for the next search: it may be the youngest.
+    // A cycle with a statement begun after the first poll waits for the next search, since that may be the youngest.
     for (index, now) in sessions.iter().enumerate() {
         let before = before.get(&(now.link, now.id));
         if !before.is_some_and(|it| it.time_ms <= now.time_ms && it.connections == now.connections)
@@ -72,7 +72,7 @@ pub fn victims<'a>(first: &LockSample, second: &'a LockSample) -> Vec<&'a BusySe
     victims
 }
 
-/// All that `waiter` waits for, directly or not.
+/// All parties that `waiter` waits for, directly or indirectly.
 fn awaited<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
     let (mut seen, mut open) = (BTreeSet::new(), vec![waiter]);
     while let Some(party) = open.pop() {
@@ -82,7 +82,7 @@ fn awaited<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> 
     seen
 }
 
-/// Sets `blocks`, `waits_for` and `blocked_by`. A session waits for whoever is at the head of its queue, also across replica sets.
+/// Sets `blocks`, `waits_for` and `blocked_by`. A session waits for its chain's root blocker, even across replica sets.
 pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
     let holders = holders(sessions.iter(), waits.iter());
     for waiter in holders.keys() {
@@ -94,7 +94,7 @@ pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
         }
         if let (Party::Session(index), Some(head)) = (waiter, heads.first()) {
             sessions[*index].waits_for = name(*head, sessions);
-            // Those in a row's queue wait for each other too, but the one who holds the lock matters.
+            // Waiters for the same row also wait for each other, but the lock's holder is preferred.
             let direct = &holders[waiter];
             let before = direct
                 .iter()
@@ -108,7 +108,7 @@ pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
     }
 }
 
-/// Those that keep `waiter` waiting and wait for nobody. In a circle there are none, and the nearest ones are named.
+/// The root blockers of `waiter`, which wait for nothing themselves. In a cycle, its direct blockers.
 fn heads<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
     let mut seen = awaited(waiter, holders);
     seen.retain(|it| !holders.contains_key(it));
@@ -131,7 +131,7 @@ fn name(party: Party<'_>, sessions: &[BusySession]) -> String {
 mod tests {
     use super::*;
 
-    /// Sessions by their connections, each older than the one before, and waits as (server, waiter, holder).
+    /// Builds a poll from each session's connections, youngest session first, and waits as (server, waiter, holder).
     fn look(used: &[&[(&str, u64)]], waits: &[(&str, u64, u64)]) -> LockSample {
         let connection = |(server, number): &(&str, u64)| ServerConnection {
             server: (*server).to_owned(),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_youngest_of_each_lasting_cycle_is_its_victim() {
+    fn the_youngest_transaction_of_each_persistent_cycle_is_the_deadlock_victim() {
         let used: [&[_]; 5] = [
             &[("a", 0)],
             &[("a", 1), ("b", 1)],
@@ -176,7 +176,7 @@ mod tests {
             &[("a", 3), ("b", 3)],
             &[("a", 4), ("b", 4)],
         ];
-        // Session 0 only waits for a cycle.
+        // Session 0 waits for a cycle but is not part of it.
         let waits = [
             ("a", 0, 1),
             ("a", 1, 2),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_of_a_queue_blocks_all_of_it_across_servers() {
+    fn the_root_blocker_is_blamed_for_its_whole_chain_across_servers() {
         let used: [&[_]; 4] = [&[("a", 1)], &[("a", 2), ("b", 1)], &[("b", 2)], &[("b", 3)]];
         let waits = [("a", 2, 1), ("b", 2, 1), ("b", 9, 2)];
         let first = || "app from 0".to_owned();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_and_a_holder_without_a_session_are_named() {
+    fn blockers_in_a_cycle_and_without_a_session_are_named() {
         let used: [&[_]; 3] = [&[("a", 1), ("b", 1)], &[("a", 2), ("b", 2)], &[("a", 3)]];
         let found = told(&used, &[("a", 1, 2), ("b", 2, 1), ("a", 3, 7)]);
         let expected = [

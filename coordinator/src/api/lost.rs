@@ -16,10 +16,10 @@ use super::{
 };
 use crate::node::Handle;
 
-/// Of one piece, well below what a message may be.
+/// The size limit of one piece, well below the message size limit.
 const PIECE_BYTES_MAX: u32 = 1 << 20;
 
-/// A piece of what is kept.
+/// Reads a piece of a tablet's saved lost transactions.
 pub(super) async fn read(
     node: &Handle,
     streams: &Streams,
@@ -39,7 +39,7 @@ pub(super) async fn read(
     }))
 }
 
-/// Told in the audit, then done: what is gone without a word is never to be found.
+/// Deletes saved lost transactions. The audit event is written first, so that no deletion goes unrecorded.
 pub(super) async fn forget(
     node: &Handle,
     streams: &Streams,

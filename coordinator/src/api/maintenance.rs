@@ -21,10 +21,10 @@ use crate::{
     stores::topology_file,
 };
 
-/// Bytes of a backup that travel in one message.
+/// The size of one message of a streamed topology backup.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The service of a member that belongs to a group.
+/// The gRPC service `Maintenance`.
 pub struct Maintenance {
     node: Handle,
     restores: Restores,
@@ -32,7 +32,6 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// The service of this node.
     pub fn new(node: Handle, restores: Restores) -> Self {
         Self {
             node,
@@ -71,7 +70,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let copy = |core: &Core, status: &NodeStatus| (core.state().clone(), status.now.unix_ms);
         let copied = self.node.read_anywhere(copy).await;
         let (state, time_unix_ms) = copied.map_err(error::of_read)?;
-        // A large topology takes a while to encode, and nobody else is to wait for it.
+        // Encoding a large topology takes a while, so it runs on a blocking thread.
         let encode = move || Bytes::from(topology_file(&state, time_unix_ms));
         let bytes = spawn_blocking(encode).await;
         let bytes = bytes.map_err(|_| Status::internal("the topology could not be encoded"))?;
@@ -120,7 +119,7 @@ impl maintenance_server::Maintenance for Maintenance {
 }
 
 impl Maintenance {
-    /// In no group yet.
+    /// Whether this member has not joined a group yet.
     fn is_waiting(&self) -> bool {
         self.node.status().borrow().cluster_id.is_empty() && !self.restores.is_closed()
     }
@@ -172,7 +171,7 @@ fn status(core: &Core, status: &NodeStatus) -> wire::CoordinatorStatusResponse {
     }
 }
 
-/// Memory of this process that is in use, as the kernel counts it.
+/// The resident memory of this process.
 fn resident_bytes() -> Option<u64> {
     const PAGE_BYTES: u64 = 4096;
     let text = fs::read_to_string("/proc/self/statm").ok()?;

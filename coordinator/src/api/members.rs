@@ -24,10 +24,10 @@ use crate::{
     first_start::answer_to_wire, metrics::Metrics, node::Handle, raft::transport::MESSAGE_BYTES_MAX,
 };
 
-/// Takes the messages of other members in, and lets newcomers ask.
+/// Receives Raft messages from other members, and answers discovery requests of new ones.
 pub struct RaftTransport {
     pub me: Introduction,
-    /// The cluster that this member belongs to, as soon as it does.
+    /// The id of this member's cluster, once it has joined one.
     pub group: watch::Receiver<Option<String>>,
     pub handle: Handle,
     pub inbox: mpsc::Sender<MemberMessage>,
@@ -35,7 +35,7 @@ pub struct RaftTransport {
 }
 
 impl RaftTransport {
-    /// The service that fills the inbox.
+    /// Builds the gRPC service, which puts received messages into the node's inbox.
     pub fn service(self) -> raft_transport_server::RaftTransportServer<Self> {
         raft_transport_server::RaftTransportServer::new(self)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -26,7 +26,7 @@ use crate::{
     node::{Handle, NodeStatus},
 };
 
-/// The service.
+/// The gRPC service `OnCall`.
 #[derive(Clone)]
 pub struct OnCall {
     pub node: Handle,
@@ -44,7 +44,7 @@ fn count(well: usize, all: usize) -> Option<wire::Count> {
     })
 }
 
-/// The cluster in figures.
+/// A summary of the cluster in numbers.
 pub fn overview(sight: ClusterView<'_>, found: &CurrentFindings) -> wire::StatusView {
     let (state, members) = (sight.core.state(), &sight.status.members);
     let sets = state.replica_sets.len();
@@ -86,7 +86,7 @@ fn set_loads(sight: ClusterView<'_>, monitor: &Monitor) -> Vec<wire::ReplicaSetL
 }
 
 impl OnCall {
-    /// The service, and the tasks that keep its knowledge fresh until they are dropped.
+    /// Creates the service and its background refresh tasks, which stop when dropped.
     pub fn start(
         node: Handle,
         monitor: Monitor,
@@ -110,7 +110,7 @@ impl OnCall {
         (service, keepers)
     }
 
-    /// The findings of this moment, as the caller may read them.
+    /// The current findings, redacted if the caller is a viewer.
     pub fn findings(&self, sight: ClusterView<'_>, is_viewer: bool) -> Arc<CurrentFindings> {
         let found = self.monitor.look(sight);
         match is_viewer {

@@ -9,17 +9,17 @@ use tonic::{Response, Status};
 
 use super::error;
 
-/// One message under way is enough: what comes after it is looked up when it has left.
+/// One queued message is enough: the next one is only built after it has been sent.
 pub const OUTGOING_MAX: usize = 1;
 /// How long an agent may take to accept a message.
 pub const TAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Boxed, for a channel makes room for 32 items at once, and thousands of agents and routers have one each.
+/// Boxed, because a channel allocates 32 slots at once, and thousands of agents and routers have one each.
 pub type Item<T> = Box<Result<T, Status>>;
 pub type Outgoing<T> = mpsc::Sender<Item<T>>;
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A way and what the stream takes from it.
+/// Creates the channel, and the response stream that reads from it.
 pub fn outgoing<T>() -> (Outgoing<T>, impl Stream<Item = Result<T, Status>>) {
     let (sender, receiver) = mpsc::channel::<Item<T>>(OUTGOING_MAX);
     (sender, ReceiverStream::new(receiver).map(|item| *item))
@@ -41,7 +41,7 @@ pub fn spawn_stream<
             () = stop.cancelled() => error::stopping(),
             () = outgoing.closed() => return,
         };
-        // The agent may have gone; then nobody needs the reason.
+        // Sending the error may fail if the agent has disconnected, which is harmless.
         drop(timeout(TAKE_TIME_MAX, outgoing.send(Box::new(Err(end)))).await);
     });
     Response::new(Box::pin(messages))

@@ -19,13 +19,13 @@ impl Passwords {
         self.lock().insert(asked.set.clone(), (term, asked.clone()));
     }
 
-    /// The set follows no more.
+    /// Drops the password of a set that no longer follows a server.
     pub fn forget(&self, set: &ReplicaSetName) {
         self.lock().remove(set);
     }
 
-    /// Adds the password to what an agent is told, if it was given in this term. Since an earlier one, another leader may have been
-    /// given a newer password, which the agents have.
+    /// Adds the password to an agent's desired state, if it was given in this term. If it is older, another leader may
+    /// have received a newer one since, which the agents already have.
     pub fn complete(&self, follow: &mut Follow, term: u64) {
         if let Some((given_in, asked)) = self.lock().get(&follow.set)
             && *given_in == term

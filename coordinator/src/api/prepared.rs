@@ -15,7 +15,7 @@ use super::{
 };
 use crate::node::Handle;
 
-/// What the primary has.
+/// Lists the prepared transactions on a replica set's primary.
 pub(super) async fn list(
     node: &Handle,
     streams: &Streams,
@@ -31,7 +31,7 @@ pub(super) async fn list(
     }))
 }
 
-/// Told in the audit, then done.
+/// Writes the audit event, then ends the prepared transaction.
 pub(super) async fn end(
     node: &Handle,
     streams: &Streams,

@@ -29,7 +29,7 @@ mod watch;
 
 use watch::{FullStates, RecordSubscriber, Updates};
 
-/// The service.
+/// The gRPC service `Records`.
 pub struct Records {
     node: Handle,
     fulls: FullStates,
@@ -37,7 +37,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// The service of this node; `stop` ends its streams.
+    /// Creates the service. `stop` ends its streams.
     pub fn new(node: Handle, stop: CancellationToken) -> Self {
         Self {
             fulls: FullStates::new(node.clone()),
@@ -102,7 +102,7 @@ impl records_server::Records for Records {
 }
 
 fn changes(given: Vec<wire::RecordChange>) -> Result<Vec<Change>, Status> {
-    // Before the work of converting them all.
+    // The limit is checked before the work of converting all changes.
     if given.len() > CHANGES_MAX {
         return Err(Status::invalid_argument(format!(
             "a write must have 1 to {CHANGES_MAX} changes, but this one has {}: split it",
@@ -132,7 +132,7 @@ fn kinds(words: &[String]) -> Result<BTreeSet<RecordKind>, Status> {
     kinds.map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// The named records and those of the kinds, in order of their keys; all if nothing is named.
+/// The records with these keys or kinds, sorted by key. All records if both sets are empty.
 fn find(
     state: &State,
     keys: &BTreeSet<RecordKey>,

@@ -5,22 +5,22 @@ use vt_tls::role::Role;
 /// What a call does, which decides who may make it and whether it is audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// An operator or a viewer looks. What a viewer gets of the answer is decided in `viewers`.
+    /// A read by an operator or a viewer. The module `viewers` redacts the answer for viewers.
     Read,
     /// An operator changes something.
     Write,
-    /// Members of the group among themselves.
+    /// A call between coordinators.
     Member,
-    /// An agent reports and learns what is desired.
+    /// An agent sends reports and receives desired states.
     Agent,
-    /// Whoever routes: what they hear has the hashes of passwords.
+    /// A subscription to routing updates, which contain password hashes.
     Routing,
-    /// Every holder of a certificate.
+    /// Open to every caller with a valid certificate.
     Anybody,
 }
 
 impl Right {
-    /// Who has it.
+    /// The roles that have this right.
     pub fn roles(self) -> &'static [Role] {
         match self {
             Right::Read => &[Role::Operator, Role::Viewer],
@@ -32,13 +32,13 @@ impl Right {
         }
     }
 
-    /// Whether each call is a line in the log.
+    /// Whether each call with this right is written to the audit log.
     pub fn audited(self) -> bool {
         matches!(self, Right::Read | Right::Write)
     }
 }
 
-/// Every call of every service.
+/// The right that each method of each service requires.
 pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/GetCluster", Right::Read),
     ("vitrail.v1.Admin/ListKeyspaces", Right::Read),
@@ -55,7 +55,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Admin/DeleteReplicaSet", Right::Write),
     ("vitrail.v1.Admin/DeleteTablet", Right::Write),
     ("vitrail.v1.Admin/SetDurability", Right::Write),
-    // Rows of users.
+    // Operators only: it returns users' rows.
     ("vitrail.v1.Admin/ReadLost", Right::Write),
     ("vitrail.v1.Admin/ForgetLost", Right::Write),
     ("vitrail.v1.Admin/ListPrepared", Right::Read),
@@ -84,19 +84,19 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.Backups/SetBackupRules", Right::Write),
     ("vitrail.v1.Backups/CreateBackup", Right::Write),
     ("vitrail.v1.Backups/ChangeBackup", Right::Write),
-    // It shows statements of users.
+    // Operators only: it shows users' statements.
     ("vitrail.v1.Backups/PlanRestore", Right::Write),
     ("vitrail.v1.Backups/StartRestore", Right::Write),
     ("vitrail.v1.Backups/CancelRestore", Right::Write),
     ("vitrail.v1.Workflows/ListWorkflows", Right::Read),
     ("vitrail.v1.Workflows/ListShards", Right::Read),
-    // It runs the statements on empty tables.
+    // Operators only: it runs the statements on empty tables.
     ("vitrail.v1.Workflows/PlanSchemaChange", Right::Write),
     ("vitrail.v1.Workflows/StartWorkflow", Right::Write),
     ("vitrail.v1.Workflows/ChangeWorkflow", Right::Write),
     ("vitrail.v1.Workflows/SetOnlineDdl", Right::Write),
     ("vitrail.v1.Maintenance/CoordinatorStatus", Right::Read),
-    // Everything that operators see stands in it.
+    // Operators only: the backup contains everything that they can see.
     ("vitrail.v1.Maintenance/BackupTopology", Right::Write),
     ("vitrail.v1.Maintenance/RestoreTopology", Right::Write),
     ("vitrail.v1.Certificates/ListCertificates", Right::Read),
@@ -112,9 +112,9 @@ pub const TABLE: &[(&str, Right)] = &[
     ("vitrail.v1.OnCall/SetHold", Right::Write),
     ("vitrail.v1.OnCall/GetActivity", Right::Read),
     ("vitrail.v1.OnCall/KillSession", Right::Write),
-    // An error of MySQL may quote a value.
+    // Operators only: a MySQL error in a log may quote a value.
     ("vitrail.v1.OnCall/GetLogs", Right::Write),
-    // It shows the keys of rows.
+    // Operators only: it shows the keys of rows.
     ("vitrail.v1.OnCall/CheckReplicas", Right::Write),
     ("vitrail.v1.Pages/GetPage", Right::Member),
     ("vitrail.v1.RouterLink/Join", Right::Agent),
@@ -129,7 +129,7 @@ pub const TABLE: &[(&str, Right)] = &[
     ("grpc.health.v1.Health/Watch", Right::Anybody),
 ];
 
-/// The row of a call, as of `vitrail.v1.Admin/GetCluster`; None if there is none.
+/// Looks up a method such as `vitrail.v1.Admin/GetCluster` in the table.
 pub fn right(method: &str) -> Option<(&'static str, Right)> {
     TABLE.iter().find(|(name, _)| *name == method).copied()
 }
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_call_stands_in_one_row() {
+    fn every_grpc_method_is_listed_once_in_the_table_of_roles() {
         let mut methods = BTreeSet::new();
         for set in [FILE_DESCRIPTOR_SET, tonic_health::pb::FILE_DESCRIPTOR_SET] {
             for file in FileDescriptorSet::decode(set).unwrap().file {

@@ -26,9 +26,9 @@ mod sql_user;
 
 use sql_user::SqlUserRequests;
 
-/// Questions of one router that wait for answers.
+/// The limit of one router's unanswered requests to other routers.
 const ASKED_MAX: usize = 8;
-/// Requests of one router that the leader works on itself. Each session that waits for a workflow polls it.
+/// The limit of one router's requests that the leader handles itself. Each session that waits for a workflow polls it.
 const CHANGES_MAX: usize = 256;
 
 #[tonic::async_trait]
@@ -72,7 +72,7 @@ struct Link {
     incoming: Streaming<RouterMessage>,
     outgoing: Outgoing<RouterOrder>,
     peer: Peer,
-    /// Room for this router's questions to other routers, and to the leader.
+    /// Limits on this router's pending requests to other routers, and to the leader.
     asked: Arc<Semaphore>,
     changes: Arc<Semaphore>,
 }
@@ -126,7 +126,7 @@ impl Link {
             .ok_or_else(|| Status::invalid_argument("the router sent an empty message"))
     }
 
-    /// Answers beside the stream.
+    /// Handles a router's request in the background, so that its stream is not blocked.
     fn handle(&self, users: &Arc<SqlUserRequests>, question: SessionQuestion) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
         if let Some(What::FindDeadlocks(_)) = question.what {
@@ -135,7 +135,7 @@ impl Link {
                 id,
                 ..SessionAnswers::default()
             };
-            // The router's wait for it has a timeout.
+            // The answer may be dropped: the router waits for it with a timeout.
             drop(outgoing.try_send(order(router_order::What::Answers(answers))));
             return;
         }
@@ -157,7 +157,7 @@ impl Link {
                 refused: Some(status.message().to_owned()),
                 ..SessionAnswers::default()
             });
-            // The router may have gone.
+            // The router may have disconnected.
             let order = order(router_order::What::Answers(SessionAnswers {
                 id,
                 ..answers

@@ -18,13 +18,13 @@ use vt_proto::wire::{
 
 use super::requests::{RequestSender, Requests, channel};
 
-/// A router answers from its memory. Who asks waits a little longer.
+/// The timeout for a router's answer, which comes from memory. The requester waits a little longer.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
-/// Logs come from the disk of a host that may be in trouble.
+/// The timeout for logs, which come from the disk of a host that may be in trouble.
 const LOGS_TIME_MAX: Duration = Duration::from_secs(10);
-/// Questions of others on their way to one router, and as many that wait for its answer.
+/// The limit of requests queued for one router, and also of those that wait for its answer.
 const ASKS_MAX: usize = 32;
-/// What is sent in one message; a caller takes 4 MiB. Rows beyond it are counted instead.
+/// The size limit of the combined answers; a caller accepts 4 MiB. Further rows are only counted.
 const ANSWERS_BYTES_MAX: usize = 3 << 20;
 
 struct OpenStream {
@@ -44,7 +44,7 @@ pub struct Routers {
     inner: Mutex<Inner>,
 }
 
-/// One router's place among them, for as long as it lives.
+/// A router's registration in [`Routers`], which ends when this is dropped.
 pub struct Joined {
     routers: Arc<Routers>,
     pub number: u64,
@@ -57,7 +57,7 @@ impl Drop for Joined {
     }
 }
 
-/// A router that was asked. Without a way to its answer it takes no more questions.
+/// A router that was asked. `answer` is None if its queue did not accept the request.
 struct PendingAnswer {
     router: String,
     link: u64,
@@ -86,7 +86,7 @@ impl Routers {
         self.lock().open.len()
     }
 
-    /// The leader's own question, to all whose name is wanted.
+    /// Sends the leader's own request to all routers whose name `is_wanted` accepts.
     pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool) -> SessionAnswers {
         let limit = match &what {
             What::Inspect(wanted) if wanted.logs => LOGS_TIME_MAX,
@@ -124,12 +124,12 @@ impl Routers {
         gather(self.ask_others(own, question), ANSWER_TIME_MAX).await
     }
 
-    /// Asks everybody but the one that asks.
+    /// Sends a router's request to all other routers.
     fn ask_others(&self, own: u64, question: SessionQuestion) -> Vec<PendingAnswer> {
         self.send(question, |number, _| number != own)
     }
 
-    /// What only one router has is asked of that one.
+    /// Sends a request to the wanted routers. A request about one session goes only to that session's router.
     fn send(
         &self,
         question: SessionQuestion,
@@ -160,7 +160,7 @@ impl Routers {
     }
 }
 
-/// All answers that come in time, within what one message may be.
+/// Collects the answers that arrive in time, up to the message size limit.
 async fn gather(asked: Vec<PendingAnswer>, limit: Duration) -> SessionAnswers {
     let deadline = Instant::now() + limit;
     let mut gathered = SessionAnswers::default();
@@ -217,7 +217,7 @@ mod tests {
         question(What::List(ListSessions { full: true }))
     }
 
-    /// Rows of that many bytes together, a kilobyte each.
+    /// An answer with this many rows of one kilobyte each.
     fn answer_of(kilobytes: usize) -> SessionAnswer {
         let row = SessionRow {
             text: Some(vec![b'x'; 1 << 10]),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_others_are_asked_and_who_is_silent_is_named() {
+    async fn all_other_routers_are_asked_and_silent_ones_are_listed() {
         let routers = Arc::new(Routers::default());
         let asking = routers.join("a".to_owned());
         let mut answering = routers.join("b".to_owned());
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_router_that_has_a_session_is_to_end_it() {
+    async fn a_request_to_end_a_session_goes_only_to_its_router() {
         let routers = Arc::new(Routers::default());
         let asking = routers.join("a".to_owned());
         let has = routers.join("b".to_owned());
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_router_with_too_many_questions_is_silent_at_once() {
+    async fn a_router_with_a_full_queue_counts_as_silent_at_once() {
         let routers = Arc::new(Routers::default());
         let asking = routers.join("a".to_owned());
         let _busy = routers.join("b".to_owned());
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rows_beyond_what_a_message_may_be_are_counted() {
+    async fn rows_beyond_the_message_size_limit_are_only_counted() {
         let asked = [2, 2].map(|megabytes| {
             let (answer, answered) = oneshot::channel();
             answer.send(answer_of(megabytes << 10)).unwrap();

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::routing_feed::{FeedMessage, RoutingFeed};
 
-/// Between two messages to one router: in a storm of changes it gets them together.
+/// The minimum pause between two messages to one router, so that a burst of changes is sent together.
 const SPACING: Duration = Duration::from_millis(5);
 
 #[tonic::async_trait]
@@ -60,14 +60,15 @@ impl Routing for AgentServices {
                 () = stop.cancelled() => error::stopping(),
                 () = outgoing.closed() => return,
             };
-            // Full means that a message is still under way to a slow router; dropping the channel ends the stream after it.
+            // If the channel is full, a slow router still has a message pending. Dropping the channel ends the stream
+            // after it.
             drop(outgoing.try_send(Box::new(Err(end))));
         });
         Ok(Response::new(Box::pin(messages)))
     }
 }
 
-/// Without a leader there is nothing to tell but what others may not know.
+/// Whether this member has lost the leader and has no update newer than `after`.
 fn is_useless(
     feed: &RoutingFeed,
     lost: &watch::Receiver<bool>,
@@ -76,7 +77,7 @@ fn is_useless(
     *lost.borrow() && feed.next(after).is_none()
 }
 
-/// One router: where it is, and how it is reached.
+/// One subscribed router: its routing version and its channel.
 struct RoutingSubscriber {
     feed: Arc<RoutingFeed>,
     at: Option<RoutingVersion>,
@@ -84,7 +85,7 @@ struct RoutingSubscriber {
 }
 
 impl RoutingSubscriber {
-    /// Sends what is new until the router goes, or until there is no leader to hear news of.
+    /// Sends updates until the router disconnects, or this member loses contact with the leader.
     async fn run(mut self, mut lost: watch::Receiver<bool>) -> Status {
         let mut versions = self.feed.versions();
         loop {
@@ -93,7 +94,7 @@ impl RoutingSubscriber {
                 let Ok(permit) = self.outgoing.reserve().await else {
                     return Status::cancelled("the router has disconnected");
                 };
-                // Looked up only now: the router took its time.
+                // The update is looked up only now, because newer ones may have come while the router was slow.
                 if let Some(FeedMessage { to, update }) = self.feed.next(self.at) {
                     self.at = Some(to);
                     permit.send(Box::new(Ok(update)));
@@ -104,7 +105,7 @@ impl RoutingSubscriber {
                 changed = versions.changed() => if changed.is_err() {
                     return error::stopping();
                 },
-                // It has been told everything that is known here.
+                // The router has already received every update that this member has.
                 _ = lost.wait_for(|lost| *lost) => {
                     return error::retry("this coordinator has lost contact with the leader: ask another coordinator".to_owned());
                 }
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_skips_and_a_lost_member_ends_after_what_it_knows() {
+    async fn a_slow_router_skips_updates_and_a_leaderless_member_sends_its_last_then_ends() {
         let feed = Arc::new(RoutingFeed::default());
         publish(&feed, 1);
         let (lost, is_lost) = watch::channel(true);
@@ -158,7 +159,7 @@ mod tests {
             publish(&feed, health);
             tokio::task::yield_now().await;
         }
-        // At most the one that was under way and all others together.
+        // At most two messages arrive: the one that was already queued, and all later changes merged.
         let mut taken = 0;
         while *feed.versions().borrow() != known(&mut incoming).await {
             taken += 1;

@@ -23,17 +23,17 @@ use super::{
     requests::{RequestSender, Requests, channel},
 };
 
-/// A stream that brought no report for so long does not keep another host away: agents report several times a second.
+/// After this long without a report, another host may take over the alias. Agents report several times a second.
 const HELD: Duration = Duration::from_secs(3);
 
-/// Questions on their way to one agent, and as many that wait for its answer. Many schema changes may be checked at once.
+/// The limit of requests queued for one agent, and also of unanswered ones. Many schema changes may be checked at once.
 const ASKS_MAX: usize = 16;
-/// An agent reads a piece of a file; longer than a busy disk takes, shorter than vtctl waits.
+/// The timeout for an agent to read a piece of a file: longer than a busy disk takes, shorter than `vtctl` waits.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 /// The check of a workflow reads every table of a keyspace. The agent gives up a little sooner.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(95);
 
-/// Where an agent speaks from. Its data directory's lock lets only one agent speak for one mysqld.
+/// Identifies an agent by its host's boot and its mysqld. The data directory's lock allows only one agent per mysqld.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Origin {
     boot_id: String,
@@ -58,11 +58,11 @@ struct Inner {
 #[derive(Default)]
 pub struct Streams {
     inner: Mutex<Inner>,
-    /// What goes to agents by their streams alone.
+    /// Passwords of followed servers, which reach agents only over their streams.
     pub passwords: Passwords,
 }
 
-/// One stream's hold on its alias.
+/// One stream's exclusive claim on its alias.
 pub struct Claim {
     pub alias: TabletAlias,
     number: u64,
@@ -72,7 +72,7 @@ pub struct Claim {
 }
 
 impl Streams {
-    /// Takes the alias of the first report of a stream, or says who holds it.
+    /// Claims the alias in a stream's first report. The error names the current owner.
     pub fn claim(&self, report: &Report, now: Instant) -> Result<Claim, String> {
         let alias = report.tablet.alias.clone();
         let origin = Origin {
@@ -152,7 +152,7 @@ impl Streams {
         }
     }
 
-    /// The stream has ended; says whether the alias has no stream now.
+    /// Releases the claim of a stream that has ended. Returns whether the alias is now without a stream.
     pub fn release(&self, claim: &Claim) -> bool {
         let mut inner = self.lock();
         let own = inner
@@ -176,7 +176,7 @@ mod tests {
     use crate::api::agent::tests::report;
 
     #[test]
-    fn the_same_agent_takes_over_and_another_waits() {
+    fn a_new_stream_of_the_same_agent_takes_over_the_alias_and_another_host_waits() {
         let streams = Streams::default();
         let start = Instant::now();
         let mine = report("zone1-100", 3306);

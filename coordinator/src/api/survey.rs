@@ -30,13 +30,13 @@ use crate::{
     node::Handle,
 };
 
-/// However many people look, the routers are asked no more often.
+/// How long a poll's result is reused, so that many users do not cause more polls.
 const FRESH: Duration = Duration::from_secs(1);
-/// Of statements, and of sessions: what all routers together are asked for, and what is passed on.
+/// The most statements, and the most sessions, that are requested from all routers together and passed on.
 const ROWS_ASKED_MAX: usize = 10_000;
 const ROWS_MAX: usize = 500;
 
-/// An answer, and when it came.
+/// A cached result and its time.
 type CachedActivity = Mutex<Option<(Instant, Arc<ActivityView>)>>;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ fn unix_ms() -> u64 {
 }
 
 impl Survey {
-    /// Runs as long as the coordinator does.
+    /// Polls the hosts periodically while the coordinator runs.
     pub async fn keep(self: Arc<Self>, node: Handle, monitor: Arc<Monitor>) {
         let mut steps = interval(Duration::from_millis(STEP_MS));
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -73,7 +73,7 @@ impl Survey {
         }
     }
 
-    /// For requests that anybody may send.
+    /// Polls the hosts unless the last result is fresh. For unauthenticated requests.
     pub async fn ask_hosts_unless_fresh(&self, monitor: &Monitor, fresh: Duration) {
         let mut asked = self.hosts_asked.lock().await;
         if asked.is_none_or(|it| it.elapsed() >= fresh) {
@@ -93,7 +93,7 @@ impl Survey {
         let between_unix_ms = (asked_ms, unix_ms());
         let late = BTreeSet::from_iter(&answers.silent);
         let mut hosts = monitor.hosts();
-        // One late answer does not end a finding.
+        // A host that answers late keeps its old facts, so that its findings do not disappear.
         hosts.retain(|key, _| late.contains(&key.split(' ').next().unwrap_or(key).to_owned()));
         for told in &mut answers.answers {
             let inspection = told.answer.as_mut().and_then(|it| it.inspection.as_mut());
@@ -116,7 +116,7 @@ impl Survey {
         merged(answers).load
     }
 
-    /// With the literals of what sessions run.
+    /// The statements and sessions of all routers. The sessions' SQL includes its literals.
     pub async fn activity(&self, since_start: bool) -> Arc<ActivityView> {
         let kept = if since_start {
             &self.since_start
@@ -202,7 +202,7 @@ impl Survey {
     }
 }
 
-/// What all routers said, as one.
+/// Merges the answers of all routers.
 fn merged(answers: SessionAnswers) -> ActivityView {
     let mut view = ActivityView {
         silent: answers.silent,
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_that_tells_no_shards_counts_one_for_each_statement() {
+    fn a_statement_without_a_reported_shard_count_counts_as_one_shard() {
         let scattering = Some(Inspection {
             statements: vec![StatementKind {
                 count: 2,
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn routers_add_up_and_an_old_agent_is_named() {
+    fn the_figures_of_routers_are_summed_and_an_old_agent_is_listed() {
         let without_router = Some(Inspection::default());
         let answers = vec![
             told(1, busy(70, None)),

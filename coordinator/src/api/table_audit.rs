@@ -23,7 +23,7 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(3_600);
-/// A new leader has more urgent work at first.
+/// The pause before each check for a due audit. It comes first, because a new leader has more urgent work.
 const STEP: Duration = Duration::from_secs(60);
 const KEYSPACE_TIME_MAX: Duration = Duration::from_secs(600);
 /// `vtctl doctor` shows the result of an earlier audit if this one takes longer.
@@ -73,7 +73,7 @@ impl TableAudit {
         })
     }
 
-    /// Runs as long as the coordinator does.
+    /// Runs the audit periodically while this member is the leader.
     pub async fn keep(self: Arc<Self>) {
         let mut last: Option<Instant> = None;
         loop {
@@ -114,7 +114,7 @@ impl TableAudit {
                 .routers
                 .ask_within(What::Check(check), |it| it == router, KEYSPACE_TIME_MAX)
                 .await;
-            // Otherwise the earlier findings stay.
+            // If the check was refused or not answered, the earlier findings stay.
             match verdicts(answers).next().map(|it| it.1) {
                 Some(verdict) if verdict.refusal.is_none() => drop(
                     self.monitor

@@ -18,7 +18,7 @@ pub struct Sizes {
     pub is_complete: bool,
 }
 
-/// It takes at most a second.
+/// The table sizes of a keyspace. Takes at most a second.
 pub async fn of_keyspace(node: &Handle, routers: &Routers, name: KeyspaceName) -> Sizes {
     let look = move |core: &Core, _: &_| {
         let state = core.state();
@@ -48,7 +48,7 @@ pub async fn of_keyspace(node: &Handle, routers: &Routers, name: KeyspaceName) -
             (sum.rows, sum.bytes) = (sum.rows + size.rows, sum.bytes + size.bytes);
         }
     }
-    // The routers' own.
+    // The routers' internal tables are not listed.
     tables.retain(|name, _| !name.starts_with("_vitrail_"));
     Sizes {
         tables,

@@ -17,10 +17,10 @@ mod texts;
 pub use messages::{body, message};
 pub use texts::{event, finding, statement};
 
-/// Stands in place of a hidden text.
+/// The placeholder for hidden text.
 pub const HIDDEN: &str = "(hidden)";
 
-/// An answer to a request for one user would tell a viewer whether it has guessed a name.
+/// Refuses a viewer's lookup of one user by name, because the answer would confirm a guessed name.
 pub(super) fn refuse_lookup_of_user(is_lookup: bool) -> Result<(), Status> {
     match is_lookup && caller::is_viewer() {
         true => Err(Status::permission_denied(

@@ -16,10 +16,10 @@ use vt_proto::{
 
 use crate::node::NodeStatus;
 
-/// Events in one answer if nothing else is asked for.
+/// The default number of events in one answer.
 const EVENTS_DEFAULT: usize = 100;
 
-/// The coordinators and what they agree on.
+/// The API's view of the coordinators and their replicated state.
 pub fn cluster(core: &Core, status: &NodeStatus) -> wire::ClusterView {
     let coordinators = status.members.iter().map(|member| wire::CoordinatorView {
         id: member.id,

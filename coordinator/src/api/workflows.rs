@@ -45,12 +45,12 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus};
 
-/// The leader's own decisions write the same records.
+/// How often a conflicting write is tried. The leader's own decisions write the same records.
 const CONFLICTS_MAX: usize = 8;
-/// An attempt to switch takes about a second.
+/// How long to wait for a running switch attempt, which takes about a second.
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(4);
 const ATTEMPT_POLL: Duration = Duration::from_millis(20);
-/// `vtctl` waits 10 s for the answer to a request to switch.
+/// The time limit for rechecking unique keys before a switch. `vtctl` waits 10 s for the answer.
 const RECHECK_TIME_MAX: Duration = Duration::from_secs(4);
 /// What agents up to release 0.4.0 say about a statement that carries [`AlterSettings`].
 const SETTINGS_UNKNOWN: &str = "the statement alters no table";
@@ -68,7 +68,7 @@ pub struct Workflows {
 struct Question {
     set: ReplicaSetName,
     primary: TabletAlias,
-    /// None: its agent is too old.
+    /// None if the primary's agent is too old.
     order: Option<wire::WorkflowOrder>,
 }
 
@@ -81,7 +81,7 @@ fn kind_of(asked: Option<start_workflow_request::Kind>) -> Result<Kind, Status> 
     Kind::try_from(asked.ok_or_else(missing)?).map_err(|error| error::of_conversion(&error))
 }
 
-/// Of the workflows that a command writes.
+/// The highest id of the workflows that a command writes.
 fn newest_id(command: &Command) -> Option<u64> {
     let ids = command.changes.iter().filter_map(|it| match it.key {
         RecordKey::Workflow(id) => Some(id),
@@ -119,7 +119,7 @@ impl Workflows {
         }
     }
 
-    /// For a client of a router, whose rights have been checked.
+    /// Answers a workflow request from a router's client, whose rights have already been checked.
     pub(super) async fn answer(
         &self,
         user: &SqlUser,
@@ -164,7 +164,7 @@ impl Workflows {
         found.map_err(|refusal| error::of_refusal(&refusal))
     }
 
-    /// The answers of all primaries as one. The costliest method counts.
+    /// Asks all primaries and merges their answers. The most expensive method wins.
     async fn check(&self, questions: Vec<Question>, needs_room: bool) -> Result<Checked, Status> {
         let mut all = Checked::default();
         for Question {
@@ -182,7 +182,7 @@ impl Workflows {
             let what = What::CheckWorkflow(wire::WorkflowCheck { order });
             let mut checked = match self.streams.ask(&primary, what).await {
                 Err(status) if status.message().ends_with(SETTINGS_UNKNOWN) => Checked {
-                    // So that the start of a workflow is tried, and refused. Otherwise MySQL would block writes.
+                    // `Online` makes the caller try a workflow, which is refused. Otherwise MySQL would block writes.
                     method: Method::Online.into(),
                     problems: vec![format!(
                         "the agent of {primary} is too old to copy a table with the session's settings; upgrade it, or choose the strategy direct"
@@ -212,7 +212,7 @@ impl Workflows {
         Ok(all)
     }
 
-    /// What both primaries of a move say about it.
+    /// Has the source and target primaries check a move.
     async fn check_move(&self, questions: Vec<Question>, new: Workflow) -> Result<Checked, Status> {
         let mut both = <[Checked; 2]>::default();
         for Question {
@@ -230,7 +230,7 @@ impl Workflows {
             .await
     }
 
-    /// A router of an older version would send its prepared statements to the first shard after a switch.
+    /// Fails if a router is too old: it would send its prepared statements to the first shard after a switch.
     async fn check_routers(&self) -> Result<(), Status> {
         let answers = definitions::await_routers(&self.routers, 0).await;
         let old = answers
@@ -273,7 +273,7 @@ impl Workflows {
         };
         let asked = self.read(move |core, status| {
             intent::known_keyspace(core.state(), &keyspace)?;
-            // Any other statement runs as it is, and so does one that has to wait for a first primary.
+            // A statement that cannot be a workflow, or that must wait for a first primary, runs unchanged.
             let drafted = draft(core.state(), &keyspace, kind, status.now);
             Ok(drafted
                 .and_then(|it| questions(core, &it))
@@ -308,7 +308,7 @@ impl Workflows {
         .await
     }
 
-    /// Asks routers and primaries. A move gets the method that they allow.
+    /// Has routers and primaries check a new workflow. For a move, it also sets the method that they allow.
     async fn check_kind(
         &self,
         kind: &mut Kind,
@@ -345,7 +345,7 @@ impl Workflows {
         }
         let (name, wanted, label) = (keyspace.clone(), kind.clone(), request.label.clone());
         let drafting = move |state: &State, now| draft(state, &name, wanted.clone(), now);
-        // Only a new layout is drafted from nothing but the records that `ahead` watches.
+        // Only a new sharding can be drafted in advance, because it reads only the records that `ahead` watches.
         let sharding = match &kind {
             Kind::ShardKeyspace(it) => {
                 Some(ahead(&self.node, it.vschema.len(), drafting.clone()).await?)
@@ -396,7 +396,7 @@ impl Workflows {
         })
     }
 
-    /// The copy that a move has left behind is about to lose its protection, so no router may still take it for the shards.
+    /// Fails unless all routers know the shards' new location, because the old copy is about to lose its protection.
     async fn check_routing(&self, name: String) -> Result<(), Status> {
         let revision = self.read(move |core, _| {
             let workflow = intents::known(core.state(), &name)?;
@@ -436,7 +436,7 @@ impl Workflows {
         }
     }
 
-    /// A blocked switch is attempted again and again, and a request during an attempt would be refused.
+    /// Waits for a running switch attempt to end. Requests are refused during one, and a blocked switch keeps retrying.
     async fn await_attempt(&self, name: &str) -> Result<(), Status> {
         let began = Instant::now();
         while began.elapsed() < ATTEMPT_WAIT_MAX {

@@ -20,13 +20,12 @@ use super::{
 };
 use crate::node::{Handle, NodeStatus, WriteError};
 
-/// How often an intent is made anew when somebody else changed its records meanwhile. More means a fight, which is the
-/// operator's to know.
+/// How often a write is attempted when its records are changed concurrently. Then the operator gets the conflict.
 pub(super) const CONFLICTS_MAX: usize = 3;
-/// A write whose caller read the revisions itself: a conflict is the caller's to know.
+/// One attempt, for a write whose caller supplied the revisions and must see any conflict.
 pub(super) const ONCE: usize = 1;
 
-/// What a write did; no command if it was an earlier request that did it.
+/// The result of a write. `command` is None if an earlier try of the request had applied it.
 pub(super) struct Written {
     pub revision: u64,
     pub command: Option<Command>,
@@ -40,7 +39,7 @@ pub(super) fn answer(written: Written) -> Result<Response<wire::WriteResponse>, 
     }))
 }
 
-/// Makes a command from the newest state and proposes it; anew, up to `attempts` times, when it lost against another one.
+/// Builds a command from the newest state and proposes it. Conflicts are retried, up to `attempts` tries in all.
 pub(super) async fn write<F>(
     node: &Handle,
     request_id: String,
@@ -55,7 +54,7 @@ where
         true => request_id,
         false => format!("api-{:032x}", rand::random::<u128>()),
     };
-    // Nothing is remembered of a longer one, so it is refused before anything that depends on the state.
+    // The outcome of a longer id cannot be stored, so it is refused before any check that depends on the state.
     let longest = attempt_id(&request_id, attempts.saturating_sub(1)).len();
     if longest > REQUEST_ID_LENGTH_MAX {
         let excess = longest - REQUEST_ID_LENGTH_MAX;
@@ -71,7 +70,7 @@ where
         };
         let mut made = propose(node, attempt.clone(), make.clone()).await?;
         if matches!(made.0, Plan::Refuse(_)) {
-            // What this member knew may be old, or it may not lead any more.
+            // This member's state may be stale, or it may no longer be the leader.
             made = propose_confirmed(node, attempt, make.clone()).await?;
         }
         let (outcome, command) = match made {
@@ -96,10 +95,10 @@ where
     ))
 }
 
-/// What a plan says, and what came of it if it was proposed.
+/// A plan, and the outcome of its command if it was proposed.
 type Proposed = (Plan, Option<Result<Revision, WriteError>>);
 
-/// Plans with what this member knows, and proposes in the same turn of its loop.
+/// Plans from this member's local state, and proposes in the same iteration of its loop.
 async fn propose<F>(node: &Handle, attempt: Attempt, make: F) -> Result<Proposed, Status>
 where
     F: Fn(&Core, &str, Now) -> Result<Command, Refusal> + Send + 'static,
@@ -139,7 +138,7 @@ where
     Ok((plan, outcome))
 }
 
-/// An error where this member does not lead.
+/// Plans one attempt of a write. Fails if this member is not the leader.
 fn plan<F>(
     core: &Core,
     status: &NodeStatus,
@@ -158,7 +157,7 @@ where
     Ok(intent::plan(core.state(), attempt, make))
 }
 
-/// The command, and what raises the group's format for it.
+/// Adds to a command the changes that raise the group's log format, if it needs a newer one.
 pub(super) fn within_format(
     core: &Core,
     status: &NodeStatus,
@@ -168,7 +167,7 @@ pub(super) fn within_format(
     intent::within_format(core.state(), core.health(), understood, command)
 }
 
-/// Each attempt is a request of its own: what was refused as a conflict stays refused under its id.
+/// Each attempt has its own request id, because a conflict is remembered under the id that had it.
 fn attempt_id(request_id: &str, attempt: usize) -> String {
     match attempt {
         0 => request_id.to_owned(),

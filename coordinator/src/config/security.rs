@@ -9,12 +9,12 @@ use super::{Section, check_path};
 
 /// `[tls]`, `plaintext` and `[limits]`.
 pub(super) struct Security {
-    /// None: plaintext.
+    /// None without TLS.
     pub tls: Option<TlsFiles>,
     pub limits: Limits,
 }
 
-/// Reads them; whatever is wrong becomes a mistake of `root`. `listens` are the ports with their keys.
+/// Reads the security settings, and adds errors to `root`. `listens` has the listen addresses with their keys.
 pub(super) fn resolve(root: &mut Section, listens: &[(&str, Option<SocketAddr>)]) -> Security {
     let given = root.table.contains_key("tls");
     let tls = tls(root);

@@ -34,7 +34,7 @@ pub fn peer(visitor: &Visitor, form: &PageRequest) -> Result<Peer, Status> {
     Ok(Peer { address, identity })
 }
 
-/// The address of the page that shows the outcome.
+/// Runs the action of a form. Returns the URL of the page that shows the outcome.
 pub async fn carry_out(
     api: &OnCall,
     visitor: &Visitor,
@@ -76,7 +76,7 @@ async fn call(api: &OnCall, action: &str, form: &PageRequest) -> Result<(), Stat
             .map_err(|_| Status::invalid_argument("Give a whole number"))
     };
     let (of, request_id) = (text("of"), text("request_id"));
-    // No form asks an agent, so this one needs none of their streams.
+    // No form sends a request to an agent, so this `Admin` needs no streams.
     let admin = Admin::new(api.node.clone(), Arc::default(), Arc::default());
     match action {
         "switchover" => {

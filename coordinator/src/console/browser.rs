@@ -61,7 +61,7 @@ async fn guarded(mut response: Response) -> Response {
     response
 }
 
-/// Whether the browser asked for this machine by a name that no other site can take.
+/// Whether the requested host is `localhost` or a loopback address, which no other site can impersonate.
 fn is_loopback(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|it| {
         it.host() == "localhost"

@@ -17,7 +17,7 @@ use crate::{api::error, monitor::targets};
 
 pub const AGENTS: &str = "/sd/agents";
 pub const COORDINATORS: &str = "/sd/coordinators";
-/// Agents that have just started are asked for their addresses, but not for every request.
+/// The minimum interval at which requests trigger a poll for the addresses of newly started agents.
 const ASKED_AGO_MAX: Duration = Duration::from_secs(2);
 
 fn respond(list: Result<String, String>) -> Response {

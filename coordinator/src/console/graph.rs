@@ -7,7 +7,7 @@ use vt_proto::text::{bytes_text, duration_text, microseconds_text, or_dash, rate
 
 use crate::monitor::history::{STEP_MS, Series};
 
-/// Of the area inside the axes.
+/// The width of the plot area inside the axes.
 const WIDTH: usize = 240;
 const HEIGHT: usize = 64;
 /// Room for the labels of the axes.
@@ -18,7 +18,7 @@ const BELOW: usize = 18;
 const STEPS_MIN: usize = 20;
 const TOOLTIPS: usize = 20;
 
-/// How a figure is written, and the steps in which its axis ends at a round number.
+/// A figure's formatter, and the factor between its unit prefixes, which is used to round the axis.
 #[derive(Clone, Copy)]
 pub struct Unit(fn(f64) -> String, f64);
 pub const NUMBER: Unit = Unit(
@@ -43,13 +43,13 @@ impl Unit {
     }
 }
 
-/// Each with its title, its history, and the value that the rest of the page shows.
+/// Renders graphs, each from a title, a history, the current value that the page shows, and a unit.
 pub fn graphs(all: &[(&str, &Series, Option<f64>, Unit)]) -> Markup {
     html! { .graphs { @for (title, series, now, unit) in all { (graph(title, series, *now, *unit)) } } }
 }
 
 fn graph(title: &str, series: &Series, now: Option<f64>, unit: Unit) -> Markup {
-    // The present takes the place of the newest point, which is up to one step old.
+    // The current value replaces the newest point, which is up to one step old.
     let earlier = series
         .points()
         .take(series.points().len().saturating_sub(1));
@@ -86,14 +86,14 @@ fn graph(title: &str, series: &Series, now: Option<f64>, unit: Unit) -> Markup {
     }
 }
 
-/// From zero to `top`, over the whole width. What nobody measured is a gap.
+/// The SVG path of a series, scaled from zero to `top` over the whole width. Missing points leave a gap.
 fn path(points: &[Option<f64>], top: f64) -> String {
     let (mut path, mut is_drawing) = (String::new(), false);
     for (index, point) in points.iter().enumerate() {
         if let Some(value) = point {
             let x = index * WIDTH / (points.len() - 1);
             let y = HEIGHT as f64 * (1.0 - value / top);
-            // A point alone is a line without length, which round ends make a dot.
+            // An isolated point is a zero-length line, which round line caps draw as a dot.
             let _ = match is_drawing {
                 true => write!(path, "L{x} {y:.0}"),
                 false => write!(path, "M{x} {y:.0}h0"),

@@ -8,10 +8,10 @@ use vt_proto::{audit::Severity, wire::KeyspaceLoad};
 
 use super::view::View;
 
-/// Of the keyspaces that a title names.
+/// The most keyspaces that a title names.
 const NAMES_MAX: usize = 3;
 
-/// The worst first.
+/// The effect on a keyspace's statements, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
     Fail,
@@ -22,7 +22,7 @@ pub enum Effect {
 #[derive(Default)]
 pub struct Impact<'a> {
     pub load: KeyspaceLoad,
-    /// The worst severe finding about one of its replica sets.
+    /// The worst severe finding about one of the keyspace's replica sets.
     pub cause: Option<&'a Finding>,
 }
 
@@ -63,7 +63,7 @@ pub fn impacts<'a>(view: &View<'a>) -> Vec<Impact<'a>> {
     all
 }
 
-/// None if no application is affected.
+/// A sentence that names the keyspaces in which statements fail or wait. None if no application is affected.
 pub fn verdict(all: &[Impact<'_>]) -> Option<String> {
     let clause = |effect, verb: &str| {
         let own = all.iter().filter(|it| it.effect() == effect);

@@ -10,10 +10,10 @@ use vt_proto::{audit::Severity, topology::AuditEvent};
 
 use super::view::View;
 
-/// Of a table; the filter finds the others.
+/// The most rows that a table shows. The filter finds the others.
 const ROWS_MAX: usize = 200;
 const NOTES_MAX: usize = 12;
-/// Of a sentence in a list: GTID sets can be long.
+/// The length limit of a sentence in a list, since GTID sets can be long.
 const TEXT_BYTES_MAX: usize = 400;
 const STATEMENT_BYTES_MAX: usize = 300;
 
@@ -25,7 +25,7 @@ pub fn link(kind: &str, name: impl Display) -> Markup {
     html! { a href={ "/" (kind) "/" (name) } { (name) } }
 }
 
-/// Leads to the page that asks. Nothing for those who may not act.
+/// A button that links to an action's confirmation page. Empty if the visitor may not act.
 pub fn button(view: &View<'_>, action: &str, of: impl Display, label: &str) -> Markup {
     html! { @if view.may_act() { a.button href={ "/do/" (action) "?of=" (encoded(of)) } { (label) "…" } " " } }
 }
@@ -43,7 +43,7 @@ pub fn time(unix_ms: u64) -> String {
     or_dash(time.map(|it| it.format("%Y-%m-%d %H:%M:%S")))
 }
 
-/// Short, with what stands in backticks as code.
+/// Renders a sentence, truncated, with text in backticks as code.
 pub fn sentence(text: &str) -> Markup {
     let short = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
     html! {
@@ -54,7 +54,7 @@ pub fn sentence(text: &str) -> Markup {
     }
 }
 
-/// Short, and otherwise as its user wrote it.
+/// Renders an SQL statement, truncated but otherwise unchanged.
 pub fn statement(text: &str) -> Markup {
     let short = &text[..text.floor_char_boundary(STATEMENT_BYTES_MAX)];
     html! { code { (short) @if short.len() < text.len() { "…" } } }
@@ -96,7 +96,7 @@ fn colour(finding: &Finding) -> &'static str {
     }
 }
 
-/// The worst finding of a row, in a word.
+/// The id of a table row's worst finding, or else "healthy" or "unknown".
 pub fn condition(view: &View<'_>, worst: Option<&Finding>) -> Markup {
     match worst.filter(|it| it.severity < Severity::Note) {
         Some(worst) => html! { span class=(colour(worst)) { (worst.id) } },
@@ -128,7 +128,7 @@ pub fn notes(view: &View<'_>, wanted: impl Fn(&Finding) -> bool) -> Markup {
     }
 }
 
-/// The newest that are wanted.
+/// Renders the newest `count` events that `wanted` accepts.
 pub fn events(
     view: &View<'_>,
     title: &str,

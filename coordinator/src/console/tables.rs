@@ -14,7 +14,7 @@ use super::{
     view::View,
 };
 
-/// A list of tables begins after the first of these words, and ends at the others.
+/// A list of tables begins after one of these keywords, and ends at one of `AFTER_TABLES`.
 const BEFORE_TABLES: [&str; 4] = ["FROM", "JOIN", "UPDATE", "INTO"];
 const AFTER_TABLES: [&str; 12] = [
     "WHERE", "SET", "ON", "USING", "SELECT", "VALUES", "GROUP", "HAVING", "ORDER", "LIMIT",
@@ -66,7 +66,7 @@ fn uses<'a>(statements: impl Iterator<Item = &'a StatementKind>) -> BTreeMap<Str
     uses
 }
 
-/// Its sharding key, and its other vindexes.
+/// A table's sharding key, and its other vindexes.
 fn keys(document: &Keyspace, table: Option<&Table>) -> [String; 2] {
     let vindexes = table.into_iter().flat_map(|it| &it.column_vindexes);
     let mut keys = vindexes.map(|it| {

@@ -1,4 +1,4 @@
-//! Pages of a large cluster in which every tablet is silent.
+//! Tests of the console's pages, on a large cluster in which every tablet is silent.
 
 use std::time::Instant;
 
@@ -171,7 +171,7 @@ fn pages_of_ten_thousand_tablets_are_small_and_escaped() {
 }
 
 #[test]
-fn shards_and_advice_are_shown_only_if_a_statement_asked_several() {
+fn shard_counts_and_advice_are_shown_only_if_a_statement_used_several_shards() {
     for (further_shards, is_shown) in [(0, false), (30, true)] {
         let activity = ActivityView {
             statements: vec![StatementKind {
@@ -195,7 +195,7 @@ fn shards_and_advice_are_shown_only_if_a_statement_asked_several() {
 }
 
 #[test]
-fn strangers_see_the_first_page_and_nobody_acts_without_a_leader() {
+fn anonymous_visitors_see_only_the_first_page_and_actions_need_a_leader() {
     let paths = ["/", "/users", "/do/hold", "/tablet/none"];
     for (is_leader, visitor, expected) in [
         (true, Visitor::Unknown, [200, 403, 403, 403]),
@@ -278,7 +278,7 @@ fn only_operators_see_users_and_errors_of_mysql() {
 }
 
 #[test]
-fn the_time_without_a_leader_counts_from_the_last_look_that_had_one() {
+fn the_time_without_a_leader_counts_from_when_one_was_last_known() {
     let mut found = CurrentFindings::default();
     for (monotonic_ms, leader_id, expected) in [
         (1_000, None, None),

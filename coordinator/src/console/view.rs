@@ -19,15 +19,15 @@ use crate::{
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Visitor {
-    /// Not signed in: sees the first page, as everybody who reaches the port does.
+    /// Not signed in. Sees only the first page, which is public.
     Unknown,
-    /// In a cluster without certificates, whoever is on the host may do everything.
+    /// A visitor on this host, in a cluster without TLS. May do everything.
     Local,
     Holder(Identity),
 }
 
 impl Visitor {
-    /// Others see no values of rows and no names of SQL users.
+    /// Whether the visitor may see the values of rows and the names of SQL users.
     pub fn sees_all(&self) -> bool {
         match self {
             Self::Unknown => false,
@@ -43,20 +43,20 @@ pub struct View<'a> {
     pub sight: ClusterView<'a>,
     pub found: &'a CurrentFindings,
     pub history: &'a History,
-    /// Empty on pages that do not show it.
+    /// The routers' activity. Empty on pages that do not show it.
     pub activity: &'a ActivityView,
-    /// Empty except on the page of a keyspace.
+    /// The table sizes. Empty except on the page of a keyspace.
     pub sizes: &'a Sizes,
     pub stock: &'a dyn Fn(&ReplicaSetName) -> Stocktaking,
     pub visitor: Visitor,
     pub request: &'a PageRequest,
-    /// For the page's form, so that a second click does nothing.
+    /// The request id for the page's form, so that a second click has no effect.
     pub request_id: String,
-    /// Why the form that was sent was not carried out.
+    /// The reason why the submitted form was refused.
     pub refusal: Option<String>,
 }
 
-/// The title is the answer; what to do and the tables follow.
+/// A rendered page. Its title states the main result; the next steps and tables follow.
 #[derive(Default)]
 pub struct Page {
     pub title: String,
@@ -83,7 +83,7 @@ impl<'a> View<'a> {
         self.sight.status.is_leader && self.visitor.sees_all()
     }
 
-    /// For text that may have a value of a row or the name of an SQL user, such as an error of MySQL.
+    /// Hides text from non-operators. Use it for text that may hold row values or SQL user names, such as MySQL errors.
     pub fn private<'t>(&self, text: &'t str) -> &'t str {
         match self.visitor.sees_all() {
             true => text,
@@ -105,7 +105,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether the filter lets a row with these words through.
+    /// Whether a table row with these words matches the page's filter.
     pub fn shows(&self, words: impl FnOnce() -> String) -> bool {
         let wanted = self.field("q");
         wanted.is_empty() || words().to_lowercase().contains(&wanted.to_lowercase())

@@ -23,7 +23,7 @@ use vt_proto::{
     topology::AuditEvent,
 };
 
-/// Between two looks at all replica sets: often enough for whoever scrapes, and nothing for thousands of them.
+/// The interval between scans of all replica sets: frequent enough for scrapes, and cheap even with thousands.
 const LOOK_INTERVAL_MS: u64 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -36,7 +36,7 @@ struct PhaseLabel {
     phase: String,
 }
 
-/// Kinds are words of the code, never of users.
+/// The label for an event's kind. Its values come from the code, never from users.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct KindLabel {
     kind: String,
@@ -47,7 +47,6 @@ struct SetLabel {
     replica_set: String,
 }
 
-/// Everything about failovers.
 pub struct FailoverMetrics {
     decisions: Family<KindLabel, Counter>,
     steps: Family<TriggerLabel, Counter>,
@@ -72,7 +71,7 @@ impl Default for FailoverMetrics {
             locked_out: Family::default(),
             looked_ms: AtomicU64::default(),
         };
-        // There from the start: Prometheus sees no increase in a series that begins with its first event.
+        // These series start at zero: Prometheus sees no increase in a series that begins with its first event.
         for kind in WATCHED_KINDS.map(|kind| kind.to_string()) {
             drop(metrics.decisions.get_or_create(&KindLabel { kind }));
         }
@@ -86,7 +85,7 @@ impl Default for FailoverMetrics {
     }
 }
 
-/// For which there are alerts.
+/// The event kinds for which alerts exist.
 const WATCHED_KINDS: [EventKind; 1] = [EventKind::PrimaryUnprotected];
 const WATCHED_TRIGGERS: [&str; 2] = ["primary dead", "switchover failed"];
 
@@ -95,7 +94,6 @@ fn phase_of(evidence: &str) -> String {
 }
 
 impl FailoverMetrics {
-    /// Names them in the registry.
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("decisions", "Audit events, by kind", self.decisions.clone());
         registry.register(
@@ -125,7 +123,7 @@ impl FailoverMetrics {
         );
     }
 
-    /// Counts and times what was committed.
+    /// Counts committed events, and records the phase durations in their evidence.
     pub fn decided(&self, events: &[AuditEvent]) {
         for event in events {
             let kind = event.kind.clone();
@@ -147,7 +145,7 @@ impl FailoverMetrics {
         }
     }
 
-    /// Looks at all replica sets, now and then.
+    /// Updates the gauges of all replica sets, at most once per `LOOK_INTERVAL_MS`.
     pub fn look(&self, core: &Core, leads: bool, now: Now) {
         let before_ms = self.looked_ms.load(Ordering::Relaxed);
         if now.monotonic_ms.saturating_sub(before_ms) < LOOK_INTERVAL_MS {
@@ -192,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_events_say_is_counted_and_timed() {
+    fn events_are_counted_and_their_phase_durations_recorded() {
         let metrics = FailoverMetrics::default();
         let mut registry = Registry::with_prefix("vt_coordinator");
         metrics.register(&mut registry);

@@ -26,7 +26,7 @@ impl Series {
             .push_back((bits.saturating_add(1 << 15) >> 16) as u16);
     }
 
-    /// The oldest first. None: nobody said.
+    /// The points, oldest first. None where no value was reported.
     pub fn points(&self) -> impl DoubleEndedIterator<Item = Option<f64>> + ExactSizeIterator {
         let value = |half: &u16| f64::from(f32::from_bits(u32::from(*half) << 16));
         self.0
@@ -44,7 +44,7 @@ impl Series {
 pub struct OfSet {
     pub transactions_per_s: Series,
     pub lag_ms: Series,
-    /// How many were executed at which time.
+    /// The previous sample of the number of executed transactions, with its time.
     executed: Option<(u64, u64)>,
 }
 
@@ -64,7 +64,7 @@ pub struct History {
     pub tablets: BTreeMap<TabletAlias, OfTablet>,
 }
 
-/// What the reports say at one moment.
+/// The figures from the agents' reports at one moment.
 pub struct Sample {
     at_ms: u64,
     sets: Vec<(ReplicaSetName, Option<u64>, Vec<TabletSample>)>,

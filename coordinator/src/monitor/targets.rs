@@ -13,12 +13,12 @@ use vt_proto::{
     wire::HostFacts,
 };
 
-/// Of an agent that has not told its own, unless all others agree on one.
+/// The HTTP port assumed for an agent that has not reported its own, unless all other agents use the same one.
 const AGENT_PORT: &str = "15201";
-/// A router without a tablet has no record. It stays a target for so long, so that its absence raises an alert.
+/// How long a silent router without a tablet stays a target, so that its absence raises an alert. It has no record.
 const ROUTER_KEPT_MS: u64 = 3_600_000;
 
-/// The addresses that agents have told this leader.
+/// The HTTP addresses that agents have reported to this leader.
 #[derive(Default)]
 pub struct Targets {
     tablets: BTreeMap<TabletAlias, String>,
@@ -99,7 +99,8 @@ impl Targets {
     }
 }
 
-/// The topology has only their gRPC addresses. Each is taken to serve HTTP as many ports further as this member does.
+/// The coordinators' targets. The topology has only gRPC addresses, so each HTTP port is assumed to have the same
+/// offset as on this member.
 pub fn coordinators(status: &NodeStatus, http_listen: SocketAddr) -> Option<Value> {
     let split = |address: &str| {
         let (host, port) = address.rsplit_once(':')?;

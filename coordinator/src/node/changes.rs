@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use vt_coordinator_core::publish::window::{Entry, Window};
 use vt_proto::epoch::Revision;
 
-/// The window as the node's loop left it last.
+/// The window of recent record changes, as the node's loop last published it.
 pub struct Changes {
     window: Mutex<Window>,
     newest: watch::Sender<Revision>,
@@ -23,19 +23,19 @@ impl Default for Changes {
 }
 
 impl Changes {
-    /// The revision of the last change, now and whenever there is another.
+    /// Watches the revision of the newest change.
     pub fn newest(&self) -> watch::Receiver<Revision> {
         self.newest.subscribe()
     }
 
-    /// The first `max` changes after a revision; None if some of them are forgotten.
+    /// The first `max` changes after a revision. None if some of them have left the window.
     pub fn after(&self, revision: Revision, max: usize) -> Option<Vec<Arc<Entry>>> {
         let window = self.lock();
         let entries = window.after(revision)?;
         Some(entries.take(max).cloned().collect())
     }
 
-    /// Takes over what the core's window has beyond this one.
+    /// Copies the new entries from the core's window.
     pub(super) fn publish(&self, window: &Window) {
         if *self.newest.borrow() == window.newest() {
             return;

@@ -5,11 +5,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use nix::time::{ClockId, clock_gettime};
 use vt_coordinator_core::event::Now;
 
-/// What time it is.
+/// The current time on both clocks.
 pub(crate) fn now() -> Now {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let unix_ms = since_epoch.map_or(0, |since| since.as_millis());
-    // This clock also runs while the host sleeps: what was heard before is old afterwards.
+    // This clock also runs while the host is suspended, so earlier reports count as old afterwards.
     let boot = clock_gettime(ClockId::CLOCK_BOOTTIME);
     let monotonic_ms = boot.map_or(0, |time| {
         time.tv_sec().saturating_mul(1_000) + time.tv_nsec() / 1_000_000

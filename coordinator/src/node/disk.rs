@@ -20,26 +20,26 @@ use crate::{
     storage::{Free, Space, Storage, StorageError},
 };
 
-/// Batches that wait for the disk. More wait as proposals and are written together then.
+/// The most batches queued for the disk. Further writes wait as proposals, and are then batched together.
 pub(crate) const WRITES_MAX: usize = 256;
-/// Entries that one flush carries, so that a flush takes about as long as its neighbours.
+/// The most entries in one flush, so that all flushes take about equally long.
 const ENTRIES_PER_FLUSH_MAX: usize = 4_096;
-/// Bytes of entries after which nothing more joins a flush.
+/// No further batch is added to a flush that has this many bytes of entries.
 const BYTES_PER_FLUSH_MAX: usize = 4 << 20;
-/// How often free space is looked at, and what was left for later is done while nothing else is to do.
+/// How often free space is checked, and deferred work is done while the thread is idle.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Pause between two tries to write to a full disk.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
-/// A batch and its number, which grows by one each time.
+/// A batch to write, with its sequence number.
 struct Write {
     sequence: u64,
     batch: Batch,
-    /// The disk is to show that it takes things, also where nothing is to be written.
+    /// Whether to test the disk even if the batch is empty.
     probe: bool,
 }
 
-/// What the disk says.
+/// A message from the storage thread.
 #[derive(Debug)]
 pub(crate) enum DiskEvent {
     /// All writes up to this number are on disk.
@@ -48,10 +48,10 @@ pub(crate) enum DiskEvent {
     Space(Space),
 }
 
-/// An error: the storage has failed for good.
+/// A message from the storage thread, or the error with which the storage has failed permanently.
 pub(crate) type Written = Result<DiskEvent, StorageError>;
 
-/// Where batches are left to be written. The thread ends after writing all when this is dropped.
+/// The queue of the storage thread. When it is dropped, the thread writes what is queued and ends.
 pub(crate) struct Disk {
     writes: SyncSender<Write>,
     pub(crate) written: mpsc::Receiver<Written>,
@@ -79,7 +79,7 @@ impl Disk {
         Ok((Self { writes, written }, thread))
     }
 
-    /// Hands a batch over; false if more than [`WRITES_MAX`] wait or the thread has ended.
+    /// Queues a batch. Returns false if [`WRITES_MAX`] batches are queued or the thread has ended.
     pub(crate) fn write(&self, sequence: u64, batch: Batch) -> bool {
         let probe = false;
         let write = Write {
@@ -90,7 +90,7 @@ impl Disk {
         self.writes.try_send(write).is_ok()
     }
 
-    /// The same with nothing to write: answered when something would be on disk.
+    /// Queues an empty write that tests the disk. It is confirmed when a real write would be durable.
     pub(crate) fn probe(&self, sequence: u64) -> bool {
         let write = Write {
             sequence,
@@ -101,17 +101,17 @@ impl Disk {
     }
 }
 
-/// Nobody listens any more, or nothing can be written any more: the thread ends.
+/// Ends the storage thread: its receiver is gone, or the storage has failed.
 struct Ended;
 
-/// The state of the thread.
+/// The state of the storage thread.
 struct Writer {
     storage: Box<dyn Storage>,
     writes: Receiver<Write>,
     told: mpsc::Sender<Written>,
     metrics: Arc<Metrics>,
     space: Space,
-    /// When free space was looked at last.
+    /// When free space was last checked.
     looked: Option<Instant>,
 }
 
@@ -137,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// Everything that waits, as one batch, with the number of the last.
+    /// Merges the queued writes into one batch, which has the sequence number of the last.
     fn gather(&self, first: Write) -> Write {
         let bytes_of = |batch: &Batch| batch.entries.iter().map(|e| e.data.len()).sum::<usize>();
         let mut all = first;
@@ -162,13 +162,13 @@ impl Writer {
 
     fn probe(&mut self) -> Result<(), Ended> {
         match self.storage.probe() {
-            // That there is no space is told by what is written next, and by a look at it.
+            // A full disk is reported by the next write, and by the check of free space.
             Ok(()) | Err(StorageError::Full { .. }) => Ok(()),
             Err(error) => self.fail(error),
         }
     }
 
-    /// Returns when it is on disk, however long there is no space for it.
+    /// Returns when the batch is on disk. Retries for as long as the disk is full.
     fn write(&mut self, batch: &Batch) -> Result<(), Ended> {
         if batch.is_empty() {
             return Ok(());
@@ -205,13 +205,13 @@ impl Writer {
 
     fn work(&mut self, idle: bool) -> Result<(), Ended> {
         match self.storage.work(idle) {
-            // A snapshot that finds no place is tried again; free space is looked at anyway.
+            // A snapshot that does not fit is retried later. Free space is checked separately.
             Ok(()) | Err(StorageError::Full { .. }) => Ok(()),
             Err(error) => self.fail(error),
         }
     }
 
-    /// Looks at free space, if it is time to.
+    /// Checks the free space, if a check is due.
     fn look(&mut self) -> Result<(), Ended> {
         if self.looked.is_some_and(|last| last.elapsed() < LOOK_EVERY) {
             return Ok(());
@@ -227,7 +227,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Tells the loop what has changed, once.
+    /// Reports the state of the disk's space to the node's loop, if it has changed.
     fn say(&mut self, space: Space) -> Result<(), Ended> {
         let kind = std::mem::discriminant(&space);
         if kind == std::mem::discriminant(&self.space) {

@@ -23,41 +23,41 @@ pub use vt_coordinator_core::consensus::member::{
     MemberStatus, NodeStatus, ReadError, TransferError, WriteError,
 };
 
-/// Requests that wait for the node's loop; it takes them in batches, so a full queue means that it is overloaded.
+/// The capacity of the node's request queue. The loop takes requests in batches, so a full queue means overload.
 pub(super) const REQUESTS_MAX: usize = 4_096;
-/// Messages of all members that wait for the node: it is behind by more than its peers' windows if this is full.
+/// The capacity of the queue for members' messages. If it is full, the node is behind by more than its peers' windows.
 const INBOX_MAX: usize = 4_096;
-/// How long a write may wait for its outcome: a little longer than the member lets it.
+/// The timeout of a write: a little longer than the member's own.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a read may wait: a little longer than the member lets it.
+/// The timeout of a read: a little longer than the member's own.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Runs in the node's loop, with its state or the reason why not.
+/// A closure that runs in the node's loop, and gets its state or a read error.
 pub(super) type View = Box<dyn FnOnce(Result<(&Core, &NodeStatus), ReadError>) + Send>;
-/// Runs in the node's loop, with its state; may make a proposal of it.
+/// A closure that runs in the node's loop, gets its state, and may return a proposal.
 pub(super) type Planner = Box<dyn FnOnce(&Core, &NodeStatus) -> Option<Request> + Send>;
-/// Who waits for the outcome of a command.
+/// The channel for the outcome of a command.
 pub(super) type Waiter = oneshot::Sender<Result<Revision, WriteError>>;
-/// Who waits to hear to whom leadership goes.
+/// The channel for the id of the member to which leadership is transferred.
 pub(super) type TransferWaiter = oneshot::Sender<Result<u64, TransferError>>;
 
 /// What the loop is asked to do.
 pub(super) enum Request {
     Propose {
         command: Command,
-        /// On the monotonic clock.
+        /// The caller's deadline, on the monotonic clock.
         deadline_ms: Option<u64>,
         waiter: Waiter,
     },
-    /// At the state as this member happens to know it.
+    /// Reads this member's local state, which may be stale.
     Look {
         view: View,
     },
-    /// At the state as this member happens to know it, and then what is made of it.
+    /// Reads this member's local state, and proposes the command that is built from it.
     Plan {
         planner: Planner,
     },
-    /// At the state as it is now for the whole group.
+    /// A linearizable read of the group's current state.
     Read {
         of_leader: bool,
         view: View,
@@ -71,7 +71,7 @@ pub(super) enum Request {
     Relayed(Arc<RoutingSnapshot>),
 }
 
-/// Who waits for the member's answers, by token. Bounded, because the member answers each token once and in bounded time.
+/// The callers awaiting the member's answers, by token. It stays small: each token is answered once, in bounded time.
 #[derive(Default)]
 pub(super) struct Waiting {
     last_token: u64,
@@ -104,7 +104,7 @@ impl Waiting {
         token
     }
 
-    // Who asked may have gone; nobody misses the answer then.
+    // The caller may have gone, so a failed send is ignored.
 
     pub(super) fn written(&mut self, token: Token, outcome: Result<Revision, WriteError>) {
         if let Some(waiter) = self.writes.remove(&token) {
@@ -123,7 +123,7 @@ impl Waiting {
     }
 }
 
-/// Where a node will sit: others hold handles of it before it is there.
+/// The node's ends of its channels. They exist before the node does, so that handles can be given out early.
 pub struct NodeChannels {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) inbox: mpsc::Receiver<MemberMessage>,
@@ -133,7 +133,7 @@ pub struct NodeChannels {
     pub(super) feed: Arc<RoutingFeed>,
 }
 
-/// The node, for those who use it. Before there is one, nobody leads and every question waits.
+/// A handle to the node. Until the node has started, there is no leader and every request waits.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) requests: mpsc::Sender<Request>,
@@ -145,7 +145,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// A handle, where messages of other members are left for the node, and the seat of the node.
+    /// Creates a handle, the sender for other members' messages, and the node's ends of the channels.
     pub fn new() -> (Self, mpsc::Sender<MemberMessage>, NodeChannels) {
         let (requests_in, requests) = mpsc::channel(REQUESTS_MAX);
         let (inbox_in, inbox) = mpsc::channel(INBOX_MAX);
@@ -177,13 +177,13 @@ impl Handle {
         self.propose_until(command, None).await
     }
 
-    /// The moment so long from now, on the monotonic clock of [`super::clock`].
+    /// The deadline `timeout` from now, on the monotonic clock of [`super::clock`].
     pub fn deadline_in(timeout: Duration) -> u64 {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         super::clock::now().monotonic_ms.saturating_add(timeout_ms)
     }
 
-    /// The same, unless the deadline (on [`super::clock`]'s monotonic clock) has passed before it is begun.
+    /// Like `propose`, unless the deadline (on [`super::clock`]'s monotonic clock) passes before the proposal begins.
     pub async fn propose_until(
         &self,
         command: Command,
@@ -205,8 +205,8 @@ impl Handle {
             .unwrap_or(Err(WriteError::Unknown))
     }
 
-    /// Makes a command, or none, of the state as this member happens to know it, and proposes it at once, unless the deadline has passed.
-    /// Returns what the plan tells and what came of the command.
+    /// Runs `plan` on this member's local state and proposes its command, if any, at once, unless the deadline has
+    /// passed. Returns the plan's value and the command's outcome.
     pub async fn plan<T: Send + 'static>(
         &self,
         deadline_ms: Option<u64>,
@@ -216,7 +216,7 @@ impl Handle {
         let (waiter, outcome) = oneshot::channel();
         let planner = Box::new(move |core: &Core, status: &NodeStatus| {
             let (tell, command) = plan(core, status);
-            // Who asked may have gone; then nothing is proposed either.
+            // If the caller has gone, nothing is proposed.
             teller.send((tell, command.is_some())).ok()?;
             Some(Request::Propose {
                 command: command?,
@@ -241,7 +241,7 @@ impl Handle {
         Ok((tell, Some(outcome)))
     }
 
-    /// Looks at the state of the leader, health included: as it is now for the whole group, or as this member happens to know it.
+    /// Reads the leader's state, including health. Unless `linearizable`, reads this member's possibly stale state.
     pub async fn read<T: Send + 'static>(
         &self,
         linearizable: bool,
@@ -257,7 +257,7 @@ impl Handle {
         .await
     }
 
-    /// Looks at the replicated state as it is now for the whole group, on whichever member this is.
+    /// A linearizable read of the replicated state, which also works on a follower.
     pub async fn read_anywhere<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Core, &NodeStatus) -> T + Send + 'static,
@@ -274,7 +274,7 @@ impl Handle {
     ) -> Result<T, ReadError> {
         let (sender, answer) = oneshot::channel();
         let view: View = Box::new(move |found| {
-            // Who asked may have gone.
+            // The caller may have gone.
             drop(sender.send(found.map(|(core, status)| look(core, status))));
         });
         let request = request(view);
@@ -288,7 +288,7 @@ impl Handle {
             .unwrap_or(Err(ReadError::TimedOut))
     }
 
-    /// Hands leadership to this voter, or to the best one. Returns to whom it goes; that it has gone is seen in the status.
+    /// Starts transferring leadership to this voter, or the best one, and returns its id. The status shows completion.
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<u64, TransferError> {
         let (waiter, outcome) = oneshot::channel();
         let gone = || TransferError::NotLeader { leader: None };
@@ -303,23 +303,23 @@ impl Handle {
             .unwrap_or_else(|_| Err(gone()))
     }
 
-    /// Hands in what an agent reported; false if the node has stopped.
+    /// Passes an agent's report to the node. Returns false if the node has stopped.
     pub async fn report(&self, report: Report) -> bool {
         let request = Request::Report(Box::new(report));
         self.requests.send(request).await.is_ok()
     }
 
-    /// Says that an agent's stream has ended.
+    /// Tells the node that an agent's stream has ended.
     pub async fn stream_ended(&self, alias: TabletAlias) {
         drop(self.requests.send(Request::StreamEnded(alias)).await);
     }
 
-    /// Where this member stands, now and whenever it changes.
+    /// Watches this member's status.
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.status.clone()
     }
 
-    /// Whether the disk takes anything, now and whenever that changes.
+    /// Watches whether the disk has space.
     pub fn space(&self) -> watch::Receiver<Space> {
         self.space.clone()
     }
@@ -329,29 +329,29 @@ impl Handle {
         self.published.desired(alias)
     }
 
-    /// What changed lately in this member's records.
+    /// The recent changes of this member's records.
     pub fn changes(&self) -> &Changes {
         &self.published.changes
     }
 
-    /// What routers know and should hear next.
+    /// The routing snapshot and updates for routers.
     pub fn feed(&self) -> Arc<RoutingFeed> {
         self.feed.clone()
     }
 
-    /// Takes over what the leader published for routers.
+    /// Stores a routing update that was received from the leader.
     pub async fn relay(&self, update: RoutingUpdate) {
         let snapshot = update.snapshot.clone();
         self.feed.take(update);
         drop(self.requests.send(Request::Relayed(snapshot)).await);
     }
 
-    /// Whether no leader is heard for too long; said by whoever listens for one.
+    /// Watches whether this member has been without a leader for too long. The relay sets it.
     pub fn lost(&self) -> watch::Receiver<bool> {
         self.lost.subscribe()
     }
 
-    /// Where that is said.
+    /// The sender for [`Self::lost`].
     pub fn say_lost(&self) -> watch::Sender<bool> {
         self.lost.clone()
     }

@@ -12,7 +12,7 @@ use super::changes::Changes;
 
 type DesiredSender = watch::Sender<Option<Arc<Desired>>>;
 
-/// One value per subject; subscribers see the newest and may miss those between.
+/// The values that the node publishes. Subscribers see the newest and may miss intermediate ones.
 #[derive(Default)]
 pub(super) struct Published {
     desired: Mutex<BTreeMap<TabletAlias, DesiredSender>>,
@@ -32,7 +32,7 @@ impl Published {
         sender.send_replace(Some(Arc::new(desired)));
     }
 
-    /// Forgets what nobody watches and what was never set: aliases that were asked for and do not exist.
+    /// Removes the entry of an alias if it has no subscriber, so that unknown aliases do not accumulate.
     pub(super) fn forget(&self, alias: &TabletAlias) {
         let mut all = self.lock();
         let unused = all
@@ -43,7 +43,7 @@ impl Published {
         }
     }
 
-    /// This member leads no more: what it published is not to be handed to newcomers.
+    /// Clears all desired states when this member loses leadership, so that new subscribers do not get them.
     pub(super) fn withdraw(&self) {
         let mut all = self.lock();
         all.retain(|_, sender| sender.receiver_count() > 0);

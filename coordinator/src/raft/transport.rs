@@ -13,20 +13,20 @@ use vt_proto::wire::{MemberMessage, RaftStreamEnd, raft_transport_client::RaftTr
 
 use crate::{dial::Dialer, metrics::Metrics};
 
-/// Bytes of one message: an append message of raft with the largest entry, and room; snapshots come in chunks.
+/// The message size limit: a Raft append with the largest entry, plus a margin. Snapshots are sent in chunks.
 pub const MESSAGE_BYTES_MAX: usize = LARGE_PROPOSAL_BYTES_MAX + (4 << 20);
-/// Messages that wait for one member; more than its inflight window, so that only a stuck one loses any.
+/// The queue capacity for one member. It exceeds the inflight window, so only a stuck member loses messages.
 const OUTBOX_MAX: usize = 1_024;
-/// Messages between the queue and the connection: hand-over only.
+/// The capacity of the small buffer between the queue and the connection.
 const STREAM_MAX: usize = 16;
 /// Pauses between attempts to connect: short, because a restarted member should be in contact before an election ends.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Removed members that are still answered, the newest: each is a connection that may never come about again.
+/// How many recently removed members still get answers. Each costs a connection that may never succeed again.
 const REMOVED_MAX: usize = 2;
 
-/// Where messages to the other members are left.
+/// The queues of outgoing messages to the other members.
 pub struct Outbox {
     queues: BTreeMap<u64, Queue>,
     metrics: Arc<Metrics>,
@@ -37,13 +37,13 @@ pub struct Outbox {
 struct Queue {
     address: String,
     messages: mpsc::Sender<MemberMessage>,
-    /// Ends with this value.
+    /// The connection's task, which is aborted when the queue is dropped.
     _connection: AbortOnDropHandle<()>,
 }
 
 impl Outbox {
-    /// Without anybody to send to; see [`Outbox::set_members`]. What a member of the group that took the place of this one answers goes
-    /// to the inbox.
+    /// Creates an outbox without members; see [`Outbox::set_members`]. If a peer answers that its group has replaced
+    /// this one, that is sent to `inbox`.
     pub fn new(metrics: Arc<Metrics>, dialer: Dialer, inbox: mpsc::Sender<MemberMessage>) -> Self {
         Self {
             queues: BTreeMap::new(),
@@ -53,8 +53,8 @@ impl Outbox {
         }
     }
 
-    /// Keeps a connection to each of these members, and to the last who were removed: they ask whether it is so, and go when they are
-    /// answered.
+    /// Keeps a connection to each of these members, and to the most recently removed ones, which exit once their
+    /// removal is confirmed to them.
     pub fn set_members(&mut self, members: &BTreeMap<u64, String>) {
         self.queues.retain(|id, queue| match members.get(id) {
             Some(address) => *address == queue.address,
@@ -85,7 +85,7 @@ impl Outbox {
         }
     }
 
-    /// Leaves a message for its receiver; false if it was lost.
+    /// Queues a message for its receiver. Returns false if it was dropped.
     pub fn send(&self, message: MemberMessage) -> bool {
         let queue = self.queues.get(&message.to);
         let sent = queue.is_some_and(|queue| queue.messages.try_send(message).is_ok());
@@ -98,7 +98,7 @@ impl Outbox {
     }
 }
 
-/// Connects again and again until the node is gone.
+/// Keeps reconnecting to a member until the node stops.
 async fn keep_connected(
     id: u64,
     address: String,
@@ -123,7 +123,7 @@ async fn keep_connected(
                             from: id,
                             ..MemberMessage::default()
                         };
-                        // A node that takes nothing any more has ended.
+                        // The send fails only if the node has stopped.
                         let _ = inbox.send(word).await;
                     }
                     Carried::Ended(why) => {
@@ -144,7 +144,7 @@ async fn keep_connected(
         }
         sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
-        // What waited meanwhile is old: raft knows better what to send now.
+        // Messages that were queued while disconnected are stale. Raft resends what is still needed.
         while messages.try_recv().is_ok() {}
         if messages.is_closed() {
             return;
@@ -154,7 +154,7 @@ async fn keep_connected(
 
 enum Carried {
     NodeStopped,
-    /// The receiver is of the group that took the place of this one.
+    /// The receiver belongs to a newer group that has replaced this one.
     Superseded {
         cluster_id: String,
     },

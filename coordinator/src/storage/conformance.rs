@@ -40,7 +40,7 @@ fn start(index: u64) -> Option<LogStart> {
     Some(LogStart { index, term: 1 })
 }
 
-/// Batches as a member makes them in its life.
+/// A typical sequence of batches from a member.
 fn life() -> Vec<Batch> {
     let voted = |term| Batch {
         hard_state: Some(RaftHardState {
@@ -69,7 +69,7 @@ fn life() -> Vec<Batch> {
         entries(20..=22, 3),
         compacted(10, 100_000),
         entries(23..=40, 3),
-        // Small replaces large, and the log starts at its end.
+        // A small snapshot replaces the large one, and the whole log is compacted.
         compacted(40, 10),
         large,
         entries(42..=50, 5),
@@ -84,7 +84,7 @@ fn life() -> Vec<Batch> {
     ]
 }
 
-/// `open` opens the same place again each time.
+/// Checks a storage, reopening it for each batch. `open` must open the same storage each time.
 fn conforms(mut open: impl FnMut() -> Box<dyn Storage>) {
     let mut expected = Stored::default();
     for batch in life() {
@@ -97,7 +97,7 @@ fn conforms(mut open: impl FnMut() -> Box<dyn Storage>) {
     assert_eq!(open().load().unwrap(), expected);
 }
 
-/// The same without opening it in between.
+/// Checks a storage without reopening it between batches.
 fn conforms_in_one_life(mut open: impl FnMut() -> Box<dyn Storage>) {
     let mut expected = Stored::default();
     let mut storage = open();
@@ -117,7 +117,7 @@ fn open(path: &Path) -> DiskStorage {
 }
 
 #[test]
-fn memory_conforms() {
+fn the_memory_storage_passes_the_conformance_suite() {
     let storage = MemoryStorage::default();
     conforms(|| Box::new(storage.clone()));
     let storage = MemoryStorage::default();
@@ -125,7 +125,7 @@ fn memory_conforms() {
 }
 
 #[test]
-fn disk_conforms() {
+fn the_disk_storage_passes_the_conformance_suite() {
     let directory = tempfile::tempdir().unwrap();
     conforms(|| Box::new(open(directory.path())));
     let directory = tempfile::tempdir().unwrap();
@@ -146,7 +146,7 @@ fn the_directory_of_another_member_is_refused() {
     let mut storage = open(directory.path());
     assert_eq!(storage.identity().directory_id, fresh.directory_id);
     assert_eq!(storage.identity().cluster_id.as_deref(), Some("demo-1"));
-    // A newer group of the cluster takes the place of the one before, and never the other way.
+    // A directory can be bound to a newer group of the same cluster, but never to an older one.
     storage.bind("demo-1.7").unwrap();
     drop(storage);
     let mut storage = open(directory.path());
@@ -181,7 +181,7 @@ fn a_directory_of_format_1_is_converted() {
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_storage_format_is_refused_and_the_error_names_it() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
     let sled = Contained::open(&directory.path().join("raft")).unwrap();
@@ -211,7 +211,7 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
-fn what_cannot_be_a_directory_is_refused() {
+fn a_data_directory_below_a_file_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();

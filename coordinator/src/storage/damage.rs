@@ -9,7 +9,7 @@ use vt_proto::wire::{RaftEntry, RaftHardState, RaftSnapshot};
 
 use super::{DiskStorage, Storage, StorageError};
 
-/// Flipped bytes and lengths cut per file: beginning, end and places in between.
+/// The number of evenly spaced offsets in each file at which a byte is flipped or the file is truncated.
 const PLACES: usize = 24;
 
 fn batch(index: u64) -> Batch {
@@ -42,7 +42,7 @@ fn snapshot(index: u64) -> Batch {
     }
 }
 
-/// Copies of a directory at two times of its life, and what was acknowledged at the second.
+/// An older and a newer copy of a data directory, and the state that was acknowledged in the newer one.
 struct Life {
     directory: tempfile::TempDir,
     expected: Stored,
@@ -99,7 +99,7 @@ impl Life {
         found
     }
 
-    /// What comes of a copy after `spoil` was there.
+    /// Damages a copy with `spoil`. Returns true if it loads correctly, and false if it is refused as damaged.
     fn after(&self, what: &str, spoil: impl FnOnce(&Path)) -> bool {
         let copied = tempfile::tempdir().unwrap();
         let spoiled = copied.path().join("data");
@@ -137,7 +137,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Places in a file: the first bytes, the last, and some between.
+/// The offsets to damage in a file: the first bytes, the last, and some between.
 fn places(length: usize) -> Vec<usize> {
     let mut places: Vec<usize> = (0..PLACES).map(|n| length * n / PLACES).collect();
     places.extend([1, 5, 9, 13, 17, 25, length.saturating_sub(1)]);
@@ -173,7 +173,7 @@ fn flipped_bytes_are_harmless_or_refused() {
 }
 
 #[test]
-fn every_byte_of_the_last_records_is_guarded() {
+fn a_flipped_bit_in_any_byte_of_the_last_records_is_detected() {
     let life = Life::new();
     let file = Path::new("log/0000000000000001.log");
     let bytes = fs::read(life.directory.path().join("live").join(file)).unwrap();
@@ -190,7 +190,7 @@ fn every_byte_of_the_last_records_is_guarded() {
 }
 
 #[test]
-fn cut_files_are_harmless_or_refused() {
+fn truncated_files_are_harmless_or_refused() {
     let life = Life::new();
     for file in life.files() {
         let bytes = fs::read(life.directory.path().join("live").join(&file)).unwrap();
@@ -231,7 +231,7 @@ fn missing_grown_and_old_files_are_harmless_or_refused() {
             fs::remove_dir_all(data.join(folder)).unwrap();
             copy(&older.join(folder), &data.join(folder));
         });
-        // An older log continues an older snapshot; an older sled lacks the one that the log names.
+        // An older log needs an older snapshot, and an older sled lacks the snapshot that the log refers to.
         assert!(!loaded, "older {folder}");
         let loaded = life.after(&format!("without {folder}"), |data| {
             fs::remove_dir_all(data.join(folder)).unwrap();
@@ -283,7 +283,7 @@ fn a_directory_whose_sled_has_lost_its_writes_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn a_restore_that_ended_before_its_label_keeps_its_topology() {
+fn a_restore_that_crashed_before_storing_its_cluster_id_keeps_its_topology() {
     let directory = tempfile::tempdir().unwrap();
     let mut storage = DiskStorage::open_checked(directory.path(), 1).unwrap();
     storage.persist(&first_snapshot()).unwrap();

@@ -22,38 +22,38 @@ use super::{
     sled::{Contained, Label, Running, SledError},
 };
 
-/// The format before the log had files of its own: understood, and converted at start.
+/// The old format that kept the log in sled. It is converted at startup.
 const FORMAT_IN_SLED: u32 = 1;
 const LOG: &str = "log";
-/// The log of a directory whose label is not written yet.
+/// The log's folder name until the directory's label has been written.
 const NEW_LOG: &str = "log.new";
 const SLED: &str = "raft";
 
-/// A snapshot of our own on its way to sled.
+/// A local snapshot that is being written to sled.
 struct Snapshotting {
     snapshot: RaftSnapshot,
     start: LogStart,
     running: Running<SnapshotName>,
 }
 
-/// Opened for one member, which holds the lock as long as it lives.
+/// A member's open data directory, which stays locked until this is dropped.
 pub struct DiskStorage {
     data_dir: PathBuf,
     identity: Identity,
     sled: Contained,
     log: Log,
-    /// What was read when it was opened, for the first load.
+    /// The entries that were read on opening, kept for the first `load`.
     entries: Option<Vec<RaftEntry>>,
     snapshotting: Option<Snapshotting>,
-    /// The newest snapshot that waits for the one on its way.
+    /// The newest snapshot, queued behind the one that is being written.
     waiting: Option<(RaftSnapshot, LogStart)>,
-    /// A snapshot that lies in sled, and that the log does not name yet.
+    /// A snapshot that is stored in sled, but that the log does not refer to yet.
     finished: Option<(SnapshotName, LogStart)>,
     _lock: Flock<File>,
 }
 
 impl DiskStorage {
-    /// Opens the directory for this member, making it if it is not there. Refuses that of another one.
+    /// Opens or creates this member's directory. Refuses the directory of another member.
     pub fn open(data_dir: &Path, member_id: u64) -> Result<Self, StorageError> {
         let at = At {
             data_dir: data_dir.to_owned(),
@@ -96,7 +96,7 @@ impl DiskStorage {
         }
         let stored = storage.load()?;
         if stored != Stored::default() {
-            // A first start or a restore may have ended between its snapshot and its label.
+            // A first start or a restore may have crashed after writing its snapshot and before writing its label.
             let state = stored
                 .snapshot
                 .and_then(|it| codec::decode_state(&it.data).ok());
@@ -113,7 +113,7 @@ impl DiskStorage {
         &self.identity
     }
 
-    /// Says of which cluster the directory is, for ever; within the cluster a newer group may take the place of an older one.
+    /// Binds the directory to a cluster permanently. Only a newer group of the same cluster may replace the binding.
     pub fn bind(&mut self, cluster_id: &str) -> Result<(), StorageError> {
         match &self.identity.cluster_id {
             Some(bound) if bound == cluster_id => Ok(()),
@@ -151,7 +151,7 @@ impl DiskStorage {
         appended.map_err(|error| self.at().io(&self.log.path(), error))
     }
 
-    /// A snapshot of the leader replaces everything: nothing of our own counts any more.
+    /// Stores a snapshot from the leader, which replaces the whole log and any pending local snapshot.
     fn reset(&mut self, batch: &Batch, record: &mut LogRecord) -> Result<(), StorageError> {
         if let Some(snapshot) = batch.snapshot.clone() {
             let name = self.sled.call(move |tree| tree.write_snapshot(&snapshot));
@@ -165,7 +165,7 @@ impl DiskStorage {
         Ok(())
     }
 
-    /// Sends the newest snapshot of our own on its way, if there is one and none is.
+    /// Starts writing the queued local snapshot, unless an earlier one is still in progress.
     fn begin_snapshot(&mut self) {
         if self.snapshotting.is_some() || self.finished.is_some() {
             return;
@@ -182,7 +182,7 @@ impl DiskStorage {
         });
     }
 
-    /// Takes the outcome of the snapshot that is on its way, if it is there.
+    /// Collects the result of the snapshot that is being written, if it has finished. With `wait`, it waits for that.
     fn finish_snapshot(&mut self, wait: bool) -> Result<(), StorageError> {
         let Some(on_its_way) = self.snapshotting.take() else {
             return Ok(());
@@ -204,7 +204,7 @@ impl DiskStorage {
         Ok(())
     }
 
-    /// Lets the log name a finished snapshot, and removes what it replaces.
+    /// Records a finished snapshot in the log, and removes the data that it replaces.
     fn adopt_snapshot(&mut self) -> Result<(), StorageError> {
         let Some((name, start)) = self.finished else {
             return Ok(());
@@ -221,11 +221,11 @@ impl DiskStorage {
     }
 
     fn remove_other_snapshots(&self, name: SnapshotName) {
-        // Served before the next snapshot is written; what fails here is removed with the next one.
+        // This runs before the next snapshot is written. If it fails, the next snapshot's cleanup removes the rest.
         drop(self.sled.begin(move |tree| tree.remove_others(&name)));
     }
 
-    /// Waits until nothing is on its way any more.
+    /// Waits until all pending snapshots are written and recorded in the log.
     fn settle(&mut self) -> Result<(), StorageError> {
         loop {
             self.begin_snapshot();
@@ -308,13 +308,13 @@ impl Storage for DiskStorage {
     }
 
     fn free(&self) -> Option<Free> {
-        // What cannot be asked is told by the next write.
+        // An error is ignored here: the next write will report it.
         Free::of(&self.data_dir).ok()
     }
 }
 
 impl DiskStorage {
-    /// Reads the log again: what is there must be what was written.
+    /// Reopens the log, and fails unless it contains what was written.
     fn reopen_log(&mut self) -> Result<Vec<RaftEntry>, StorageError> {
         let folder = Box::new(RealFolder(self.data_dir.join(LOG)));
         let opened = Log::open(
@@ -331,13 +331,13 @@ impl DiskStorage {
 
 impl Drop for DiskStorage {
     fn drop(&mut self) {
-        // What is not finished is found and done again after the next start.
+        // Errors are ignored: unfinished work is redone after the next start.
         drop(self.settle());
         drop(self.log.sync_acknowledged());
     }
 }
 
-/// Where, for errors; and what is done while it is being opened.
+/// The directory's path and member, for error messages and for the steps of opening it.
 struct At {
     data_dir: PathBuf,
     member_id: u64,
@@ -394,7 +394,7 @@ impl At {
         }
     }
 
-    /// Makes the directory what this version works with: labels a new one, converts an older one, finishes what a crash cut.
+    /// Brings the directory to the current format: labels a new one, converts an older one, or finishes after a crash.
     fn prepare(&self, sled: &Contained, label: Label) -> Result<Label, StorageError> {
         let has_log = self.data_dir.join(LOG).exists();
         let lost = |file: &str, what: &str| self.damaged(self.data_dir.join(file), what.to_owned());
@@ -438,7 +438,7 @@ impl At {
         })
     }
 
-    /// Writes the log, then the label that makes it count, then its name.
+    /// Writes the log to a temporary folder, then the label that makes it valid, and then renames the folder.
     fn begin(&self, sled: &Contained, old: Label, stored: &Stored) -> Result<Label, StorageError> {
         let label = Label {
             format: Some(log::FORMAT),

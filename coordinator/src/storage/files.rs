@@ -7,25 +7,25 @@ use std::{
     path::PathBuf,
 };
 
-/// One folder without folders in it.
+/// A flat directory of files.
 pub(super) trait Folder: Send {
-    /// What errors name.
+    /// The folder's path, for error messages.
     fn path(&self) -> PathBuf;
     fn names(&self) -> io::Result<Vec<String>>;
-    /// Makes a new, empty file in place of what had that name.
+    /// Creates an empty file, replacing any file of that name.
     fn create(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
     fn open(&self, name: &str) -> io::Result<Box<dyn LogFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Until here, what happened to names may be forgotten.
+    /// Makes creations, renames and removals durable. Until then a crash may undo them.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// One file in it.
+/// A file in a [`Folder`].
 pub(super) trait LogFile: Send {
     fn read(&self) -> io::Result<Vec<u8>>;
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Until here, what was written may be forgotten, all or parts of it.
+    /// Makes the writes durable. Until then a crash may lose any part of them.
     fn sync(&self) -> io::Result<()>;
 }
 

@@ -36,16 +36,16 @@ pub(super) struct Sizes {
 }
 
 pub(super) const SIZES: Sizes = Sizes {
-    // Some times what a member keeps behind its snapshot. One larger record makes its segment larger.
+    // Several times the log that a member keeps after its snapshot. A larger record enlarges its segment.
     segment_bytes: 16 << 20,
-    // Zeros by which a segment grows at once: some thousand small commits share the flush of the file's size.
+    // A segment grows by this many zeros at once, so that thousands of small commits share one flush of its size.
     growth_bytes: 1 << 20,
-    // Zeros of the very first segment.
+    // The initial size of the very first segment.
     first_bytes: 64 << 10,
 };
-/// A segment that is no longer needed, kept to be written again.
+/// The file name of an obsolete segment that is kept for reuse.
 const SPARE: &str = "spare";
-/// A segment that has no head yet.
+/// The file name of a new segment until its header is written.
 const UNFINISHED: &str = "unfinished";
 
 /// Why the log cannot be used.
@@ -77,22 +77,22 @@ impl From<io::Error> for LogError {
     }
 }
 
-/// A segment in which nothing is written any more.
+/// A segment that is no longer written to.
 struct Closed {
     number: u64,
     length: u64,
-    /// The last entry that stands in it.
+    /// The index of the segment's last entry.
     last_index: u64,
 }
 
-/// The segment that is written.
+/// The segment that is being written.
 struct Active {
     number: u64,
     file: Box<dyn LogFile>,
-    /// Where the next record goes.
+    /// The offset of the next record.
     at: u64,
     length: u64,
-    /// The last entry that stands in it.
+    /// The index of the segment's last entry.
     last_index: u64,
     holds_batches: bool,
 }
@@ -112,7 +112,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Makes a log that begins with this situation and these entries, in place of what is there.
+    /// Creates a log with this first record and these entries, replacing everything in the folder.
     pub(super) fn create(
         folder: Box<dyn Folder>,
         directory_id: &str,
@@ -171,7 +171,7 @@ impl Log {
     ) -> io::Result<()> {
         let sequence = self.link.sequence + 1;
         let fill = |buffer: &mut Vec<u8>| {
-            // A message may come in parts; this spares a copy of the entries.
+            // Protobuf fields can be concatenated, which avoids copying the entries into the record.
             buffer.extend(record.encode_to_vec());
             for entry in entries {
                 prost::encoding::message::encode(ENTRIES_TAG, entry, buffer);
@@ -229,7 +229,7 @@ impl Log {
         Ok(())
     }
 
-    /// Takes one segment away that holds nothing in force any more; false if there is none.
+    /// Removes the oldest segment if all its entries are obsolete. Returns false if there is none to remove.
     pub(super) fn drop_oldest(&mut self) -> io::Result<bool> {
         let start = self.situation.start.index;
         let Some(oldest) = self.closed.pop_front_if(|c| c.last_index <= start) else {
@@ -246,28 +246,28 @@ impl Log {
         Ok(true)
     }
 
-    /// Flushes what says how far the log has come.
+    /// Flushes the file with the acknowledged position.
     pub(super) fn sync_acknowledged(&mut self) -> io::Result<()> {
         self.acknowledged.sync()
     }
 
-    /// Returns when the disk that the log is on has taken a write and a flush; nothing changes.
+    /// Tests the log's disk with a write and a flush that change nothing.
     pub(super) fn probe(&mut self) -> io::Result<()> {
         self.acknowledged.write_again()
     }
 
-    /// Where the chain of records has come to.
+    /// The sequence number and checksum of the last record.
     pub(super) fn link(&self) -> Link {
         self.link
     }
 
-    /// The file that is written.
+    /// The path of the active segment.
     pub(super) fn path(&self) -> PathBuf {
         self.folder.path().join(segment::name(self.active.number))
     }
 }
 
-/// The number of `entries` in a log record.
+/// The protobuf field number of `entries` in a log record.
 const ENTRIES_TAG: u32 = 5;
 
 fn head(directory_id: &str, number: u64, situation: &Situation) -> SegmentHead {
@@ -282,7 +282,7 @@ fn head(directory_id: &str, number: u64, situation: &Situation) -> SegmentHead {
     }
 }
 
-/// Makes a segment with its head, which has its name only when it is whole. `spare`: in the file of that name, so large.
+/// Creates a segment with its header, and names it only when complete. `spare` is the length of a spare file to reuse.
 fn begin(
     folder: &dyn Folder,
     head: SegmentHead,

@@ -6,7 +6,7 @@ use vt_coordinator_core::consensus::peer::{Batch, Stored};
 
 use super::{Storage, StorageError};
 
-/// Clones share what is stored, as openings of one directory do.
+/// Clones share their contents, like several openings of one directory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     stored: Arc<Mutex<Stored>>,

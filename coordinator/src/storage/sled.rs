@@ -23,11 +23,11 @@ mod pieces;
 
 pub(super) use contained::{Contained, Running};
 
-/// Memory that sled may use for its cache: the state lives in memory already, sled is read at start only.
+/// The size of sled's cache. It is small, because the state is already in memory and sled is only read at startup.
 const CACHE_BYTES: u64 = 4 << 20;
-/// Bytes of a snapshot that are flushed at once, so that the log's own flushes find the disk free in between.
+/// A snapshot is flushed in slices of this size, so that the log's flushes can run in between.
 const SLICE_BYTES: usize = 1 << 20;
-/// How long an earlier opening of the same directory in this process may take to let go of it.
+/// How long to wait for an earlier opening in this process to release the directory.
 const CLOSING: Duration = Duration::from_secs(5);
 const CLOSING_STEP: Duration = Duration::from_millis(10);
 
@@ -37,7 +37,7 @@ const KEY_MEMBER: &[u8] = b"member";
 const KEY_DIRECTORY: &[u8] = b"directory";
 const STATE: &[u8] = b"state/";
 
-/// What went wrong in sled or with what lies in it.
+/// An error of sled, or damage in its data.
 #[derive(Debug)]
 pub(super) enum SledError {
     Io(io::Error),
@@ -53,17 +53,17 @@ impl From<::sled::Error> for SledError {
     }
 }
 
-/// What the directory says of itself.
+/// The stored format and identity of the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Label {
-    /// None: nothing was ever kept here.
+    /// The storage format. None if nothing was ever stored here.
     pub(super) format: Option<u32>,
     pub(super) cluster: Option<String>,
     pub(super) member: String,
     pub(super) directory: String,
 }
 
-/// sled, open.
+/// An open sled database.
 pub(super) struct Tree {
     tree: ::sled::Db,
     /// The file that sled writes, opened once more to flush it.
@@ -73,7 +73,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// sled's own lock outlives a closed one for a moment; ours says that nobody else is there.
+    /// Opens sled, waiting for its lock, which lingers briefly after a close. Our own lock excludes other processes.
     fn open(path: &Path) -> Result<Self, SledError> {
         let config = ::sled::Config::default()
             .path(path)
@@ -92,7 +92,7 @@ impl Tree {
             }
         };
         let file = File::open(path.join("db")).map_err(SledError::Io)?;
-        // The names of new files must be on disk before anything that is in them is promised.
+        // The names of new files must be durable before any data in them is acknowledged.
         let blobs = path.join("blobs");
         let synced = sync_files(&blobs).and_then(|()| sync_files(path));
         synced.map_err(SledError::Io)?;
@@ -139,7 +139,7 @@ impl Tree {
         self.write(pieces.batch)
     }
 
-    /// Keeps a snapshot beside what is there, and says by which name the log is to know it.
+    /// Writes a snapshot beside the existing ones, and returns the name by which the log refers to it.
     pub(super) fn write_snapshot(
         &self,
         snapshot: &RaftSnapshot,
@@ -170,7 +170,7 @@ impl Tree {
         RaftSnapshot::decode(value.as_slice()).map_err(|_| missing())
     }
 
-    /// Removes all snapshots but that one, and what an earlier format left.
+    /// Removes all snapshots except this one, and the leftovers of an earlier format.
     pub(super) fn remove_others(&self, name: &SnapshotName) -> Result<(), SledError> {
         let mut batch = ::sled::Batch::default();
         let kept = state_key(name);

@@ -5,12 +5,12 @@ use std::{fmt, path::Path, time::SystemTime};
 use chrono::{DateTime, SecondsFormat, Utc};
 use nix::sys::statvfs::statvfs;
 
-/// Below this no new proposals are taken: what is left is for raft's own needs, a snapshot and the segment that is written.
+/// Below this free space, proposals are refused. The rest is for Raft's own writes, a snapshot and the active segment.
 pub const RESERVE_BYTES: u64 = 64 << 20;
-/// On a small file system this share of it is enough.
+/// On a small file system, the reserve is its size divided by this.
 const RESERVE_SHARE: u64 = 8;
 
-/// What the file system says.
+/// The free and total space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Free {
     pub free_bytes: u64,
@@ -26,25 +26,25 @@ impl Free {
         })
     }
 
-    /// What must stay free.
+    /// The number of bytes that must stay free.
     pub fn reserve_bytes(self) -> u64 {
         RESERVE_BYTES.min(self.total_bytes / RESERVE_SHARE)
     }
 }
 
-/// Whether new data find a place.
+/// Whether the disk has space for new data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Space {
     #[default]
     Enough,
-    /// Raft goes on, and nothing new is taken.
+    /// Raft keeps running, but new proposals are refused.
     AlmostFull { free_bytes: u64, reserve_bytes: u64 },
-    /// What was to be written waits since then.
+    /// A write has been waiting for space since this time.
     Full { since: SystemTime },
 }
 
 impl Space {
-    /// What follows from what the file system says. It must be a quarter more than the reserve before all is well again.
+    /// The next state for this free space. To return to `Enough`, free space must exceed the reserve by a quarter.
     pub fn next(self, free: Free) -> Self {
         let reserve_bytes = free.reserve_bytes();
         let enough = match self {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_is_told_before_it_is_gone_and_does_not_flap() {
+    fn low_space_is_reported_before_the_disk_is_full_and_does_not_flap() {
         let total_bytes = 100 << 30;
         let free = |mib: u64| Free {
             free_bytes: mib << 20,

@@ -18,22 +18,22 @@ use vt_store::{Catalog, Collect, Manifest, Progress, Store};
 use super::{Ledger, Stores, config, topology_file};
 use crate::node::{self, NodeStatus};
 
-/// Backups of the topology that a store keeps.
+/// How many topology backups a store keeps.
 const TOPOLOGIES_KEPT: usize = 500;
-/// An unused object is deleted so long after it was first seen unused.
+/// An unused object is deleted this long after it was first seen unused.
 const GRACE_MS: u64 = DAY_MS;
 
-/// A collection has to wait. Nothing is wrong with the store.
+/// Garbage collection has to wait. Nothing is wrong with the store.
 #[derive(Debug, thiserror::Error)]
 #[error("a backup, restore or garbage collection of {0} is under way: try again after it")]
 pub(super) struct Busy(pub ReplicaSetName);
 
 impl Stores {
-    /// Collects and checks. A collection that fails is one more reason for the check.
+    /// Collects garbage, then checks the store. The check also runs if the collection has failed.
     pub(super) async fn collect_and_check(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
         let mut sum = TendStoreResponse::default();
         let collected = Box::pin(self.collect(set, false, &mut sum)).await;
-        // To the check, a backup that is being written looks as if it had lost its manifest.
+        // The check is skipped while a backup is being written, which would seem to have lost its manifest.
         if collected.as_ref().is_err_and(|it| it.is::<Busy>()) {
             return collected;
         }
@@ -56,7 +56,7 @@ impl Stores {
         Ok(())
     }
 
-    /// Compares the records with the store, finds out how far back the set can go, and deletes expired backups.
+    /// Compares the records with the store, finds the earliest restorable time, and deletes expired backups.
     pub(super) async fn take_stock(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
         let (store, shelves) = ledger.open().await?;
@@ -77,7 +77,7 @@ impl Stores {
                 (coverage.from_ms, coverage.until_ms, gap);
         }
         for backup in ledger.backups.iter().filter(|it| it.is_usable()) {
-            // A copy that ran through a failover looks diverged until the archive has passed it.
+            // A backup that ran during a failover looks diverged until the archive has passed its time.
             let is_passed = coverage.until_ms > Some(backup.time_ms() + MINUTE_MS);
             let why = if !manifests.iter().any(|it| it.id == backup.id) {
                 "its manifest is missing or damaged"
@@ -175,7 +175,7 @@ impl Stores {
         Ok(())
     }
 
-    /// Marks unused objects, deletes those whose grace has passed, and adds them to `sum`.
+    /// Marks unused objects, deletes those whose grace period has passed, and adds them to `sum`.
     pub async fn collect(
         &self,
         set: &ReplicaSetName,
@@ -186,7 +186,7 @@ impl Stores {
         if dry_run {
             return sweep(&ledger, &self.catalog, true, sum).await;
         }
-        // It ends well before copies may begin again, also by the clock of another leader.
+        // The collection ends well before backups may start again, even by another leader's clock.
         let deadline = Instant::now() + Duration::from_millis(COLLECT_MS_MAX / 2);
         if !self.note(&ledger, Finding::CollectionBegins).await? {
             return Err(Busy(set.clone()).into());

@@ -25,7 +25,7 @@ pub fn may_be_mark(transaction: &Transaction) -> bool {
         || transaction.tables.is_empty() && transaction.statement.is_empty()
 }
 
-/// Takes the segments of one replica set in order.
+/// Finds the marks in the archived segments of one replica set, which must be given in order.
 #[derive(Default)]
 pub struct Finder {
     marks: Vec<(GtidSet, Mark)>,
@@ -33,7 +33,7 @@ pub struct Finder {
     unreadable: Option<(GtidSet, Malformed)>,
     seen: GtidSet,
     reader: StreamReader,
-    /// The transaction whose first events were read and whose last are still to come.
+    /// The transaction that is partly read, and continues in the next segment.
     open: GtidSet,
     branch: Option<Xid>,
     decisions: Option<TableMap>,
@@ -49,7 +49,7 @@ impl Finder {
                 (self.reader, self.branch, self.decisions, self.found) = Default::default();
                 drop(self.reader.take(&segment.format));
             } else if self.open != transaction.gtid {
-                // It began before the first segment, so it is too old to matter.
+                // The transaction began before the first segment, so it is too old to matter.
                 continue;
             }
             let events = events.ok_or(Malformed("segment shorter than its index says"));
@@ -158,7 +158,7 @@ impl Finder {
             return Ok(());
         };
         rows.each_partial_image(table, |row| {
-            // Receipts have no participants, nor have the rows of transactions that are rolled back.
+            // Receipts and the rows of rolled-back transactions have no participants, and are skipped.
             if let [Some(id), Some(sets), ..] = row
                 && !sets.is_empty()
             {
@@ -173,7 +173,7 @@ impl Finder {
     }
 }
 
-/// A new archiver repeats a transaction from its beginning.
+/// Whether these events start a transaction. A new archiver repeats a transaction from its beginning.
 fn starts_transaction(events: Option<&[u8]>) -> bool {
     events.is_some_and(|it| vt_wire::binlog::stream::Begin::parse(it).is_ok())
 }
@@ -194,7 +194,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// One event in each, so that every transaction spans segments.
+    /// Splits the log into segments of one event each, so that every transaction spans segments.
     fn segments() -> Vec<Segment> {
         let (mut rest, mut reader) = (&LOG[MAGIC.len()..], StreamReader::default());
         let (mut format, mut transaction, mut all) =
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_found_with_any_row_image_and_in_compressed_transactions() {
+    fn atomic_commit_marks_are_found_with_any_row_image_and_in_compressed_transactions() {
         let steps = [
             XaStep::Prepare {
                 decider: "a".parse().unwrap(),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_may_be_missing_from_a_full_list_of_tables() {
+    fn a_transaction_with_a_truncated_table_list_may_be_a_commit_decision() {
         for (count, expected) in [(1, false), (Transaction::TABLES_MAX, true)] {
             let tables = vec!["shop.t".to_owned(); count];
             assert_eq!(

@@ -17,9 +17,9 @@ use super::{
     whole_commits::{Adjustment, Agreement, Draft, adjustments},
 };
 
-/// Below the time limit of a whole plan, so that a search can still say how far it came.
+/// The time limit of a statement search. It is below that of the whole plan, so the search can report its progress.
 const SEARCH_LIMIT: Duration = Duration::from_secs(45 * 60);
-/// Write probes wait a minute for the archive. The rest allows for clocks that differ.
+/// How long a backup may be ahead of the archive: write probes are archived after a minute, and clocks may differ.
 const NEW_BACKUP_MS: u64 = 5 * MINUTE_MS;
 
 /// Where a restore ends.
@@ -30,8 +30,8 @@ pub enum Aim {
     Find(String),
 }
 
-/// Plans the restore of these replica sets, each with the schemas that are restored. With an `agreement`,
-/// it restores each atomic commit everywhere or nowhere.
+/// Plans the restore of these replica sets, each with the schemas to restore. With an `agreement`, each atomic commit
+/// is restored everywhere or nowhere.
 pub async fn plan(
     asked: Vec<(Ledger, Vec<String>)>,
     (aim, backup): (Aim, Option<String>),
@@ -58,7 +58,7 @@ pub async fn plan(
 }
 
 impl Ledger {
-    /// The transactions that the plan needs in the archive and that may still be on their way there, as write probes are.
+    /// The transactions that the plan needs and that may not be archived yet, such as write probes.
     pub async fn needed_from_archive(
         self,
         aim: Aim,
@@ -74,11 +74,11 @@ impl Ledger {
         };
         let (store, _) = self.open().await?;
         let copy = store.manifest(&self.shelf(base.lineage), &base.id).await?;
-        // A copy whose position is known exactly needs no log.
+        // A backup whose GTID position is known exactly needs no binary log.
         Ok((copy.gtid_low != copy.gtid_high).then_some((set, copy.gtid_high)))
     }
 
-    /// After the topology was restored, the store may know a newer lineage than the records.
+    /// Opens the store and returns the set's newest lineage. After a topology restore, the records may be older.
     pub(super) async fn newest_shelf(&self) -> Result<(Store, Shelf), StoreError> {
         let (store, mut shelves) = self.open().await?;
         let shelf = shelves
@@ -87,7 +87,7 @@ impl Ledger {
         Ok((store, shelf))
     }
 
-    /// `schemas` are those that are restored; none for a whole server.
+    /// Drafts the restore of this replica set. `schemas` are those to restore, or empty for a whole server.
     async fn draft(
         &self,
         aim: &Aim,
@@ -163,7 +163,7 @@ impl Ledger {
             ));
         }
         let (last_write, next_write) = Box::pin(plan.writes_around(&store, schemas)).await?;
-        // An operator who named the transaction to stop before must see that one.
+        // If the operator named the transaction to stop before, the plan shows that one instead of the next write.
         let next_write =
             next_write.filter(|_| !matches!(aim, Aim::At(Moment::Before(_)) | Aim::Find(_)));
         let point = RestorePoint {
@@ -186,7 +186,7 @@ impl Ledger {
         })
     }
 
-    /// The store does not know which backups failed their test restore or are about to be deleted.
+    /// Plans from a usable backup. The store does not know which failed their test restore or will soon be deleted.
     async fn plan_with_usable(
         &self,
         store: &Store,
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_waits_only_for_a_new_backup_that_it_would_begin_with() {
+    fn a_restore_waits_for_the_archive_only_if_its_base_backup_is_new() {
         let backups = [("old", 1), ("new", 60)].map(|(id, minute): (&str, u64)| {
             let begin_ms = minute * MINUTE_MS;
             Backup {

@@ -18,7 +18,7 @@ use crate::{metrics::Metrics, node::NodeStatus};
 const TICK: Duration = Duration::from_millis(500);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// Chores of one kind at a time.
+/// The most maintenance tasks of one kind that run at once.
 const AT_ONCE_MAX: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +47,9 @@ impl StoreTask {
     }
 }
 
-/// Where a chore stands.
+/// The scheduling state of one maintenance task.
 struct TaskSchedule {
-    /// Of the records for which it ran last.
+    /// The revision of the records when the task last ran.
     revision: Revision,
     earliest: Instant,
     latest: Instant,
@@ -63,7 +63,7 @@ struct Scheduler {
     running: JoinSet<(StoreTask, anyhow::Result<()>)>,
     /// Up to this revision the records had no store.
     idle_at: Option<Revision>,
-    /// When this changes, the metrics of the deleted one must go, or its backups would seem overdue.
+    /// The number of deleted replica sets. On a change their metrics are removed, or their backups would seem overdue.
     deleted_sets: usize,
 }
 
@@ -189,7 +189,7 @@ impl Scheduler {
         if problem.is_some() && problem != turn.problem {
             tracing::warn!(chore = ?task, problem, "maintenance of a backup store has failed");
         }
-        // A large topology or archive is gone through less often.
+        // A slow task, as for a large topology or archive, runs less often.
         turn.earliest = now + took * 4;
         turn.latest = now + pause;
         turn.problem = problem;
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_sweep_is_a_problem_and_one_that_has_to_wait_is_not() {
+    fn a_failed_garbage_collection_is_a_problem_but_a_postponed_one_is_not() {
         let set: ReplicaSetName = "main".parse().unwrap();
         let (task, now) = (StoreTask::Sweep(set.clone()), Instant::now());
         let turn = TaskSchedule {

@@ -1,5 +1,5 @@
-//! Makes the restore of a replica set agree with those of all replica sets that it shares atomic commits with, whether
-//! they are restored in the same request, in another, or never. `vt_coordinator_core::backup::whole_commits` decides.
+//! Keeps the restore of a replica set consistent with all replica sets that share atomic commits with it, whether they
+//! are restored in the same request, in another, or never. `vt_coordinator_core::backup::whole_commits` decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use super::{
     plan::Aim,
 };
 
-/// One replica set's restore before it is adjusted.
+/// One replica set's restore plan, before it is adjusted for atomic commits.
 #[derive(Clone)]
 pub struct Draft {
     pub store: Store,
@@ -24,25 +24,25 @@ pub struct Draft {
     pub fresh_us: u64,
 }
 
-/// What a restore has to agree with.
+/// The data with which a restore must be consistent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The other shards of its keyspace.
+    /// Consistent with the other shards of the restored keyspace.
     Keyspace,
-    /// The restores of all replica sets.
+    /// Consistent with the restores of all replica sets.
     Cluster,
-    /// The same, but it must end exactly where it was told to.
+    /// Like `Cluster`, but the restore must end exactly at the requested position.
     Exact,
 }
 
 pub struct Agreement {
     pub scope: Scope,
-    /// Of all replica sets that have backups.
+    /// The records of all replica sets that have backups.
     pub ledgers: Vec<Ledger>,
     pub accepts_partial_commits: bool,
 }
 
-/// What a plan has to change.
+/// The change to a plan that keeps atomic commits whole.
 #[derive(Debug, Default)]
 pub struct Adjustment {
     pub target: Option<GtidSet>,
@@ -50,7 +50,7 @@ pub struct Adjustment {
 }
 
 impl Draft {
-    /// The times of its last transaction and of the first that it leaves out. A primary that is down leaves a gap between them.
+    /// The times of the last restored and the first omitted transaction. They are far apart if the primary was down.
     fn span_us(&self) -> (u64, u64) {
         let last = self
             .plan
@@ -80,7 +80,7 @@ impl Draft {
         ))
     }
 
-    /// For how long before the end of its backup nothing was archived.
+    /// The time from the end of the archive to the end of the base backup. 0 if the archive reaches further.
     fn unarchived_us(&self, excerpt: &Excerpt) -> u64 {
         let until_us = excerpt.archived_until_us.max(self.fresh_us);
         (self.plan.base.end_ms * 1000).saturating_sub(until_us)
@@ -113,7 +113,7 @@ impl Draft {
             .added
             .iter()
             .fold(target, |all, at| all.union(&gtids[*at]));
-        // What the backup itself has prepared cannot be left out. Its agent will ask the decider.
+        // A branch prepared in the backup itself cannot be left out. The agent will ask the deciding replica set.
         let left_out = cut
             .left_out
             .iter()
@@ -128,26 +128,27 @@ impl Draft {
 
 type BySet<T> = BTreeMap<ReplicaSetName, T>;
 
-/// What the archives have around the ends of the drafts.
+/// The marks in the archives around the end points of the drafts.
 #[derive(Default)]
 struct Reading {
     logs: BySet<Log>,
-    /// Of the marks in `logs`.
+    /// The GTIDs of the marks in `logs`.
     gtids: BySet<Vec<GtidSet>>,
 }
 
 struct Search<'a> {
     aim: &'a Aim,
     scope: Scope,
-    /// Those that were asked for, and those that share commits with them.
+    /// The drafts of the requested replica sets, and of those that share commits with them.
     drafts: BySet<Draft>,
     ledgers: BySet<Ledger>,
-    /// Why a commit may be restored in part.
+    /// The reasons why a commit may be restored only in part.
     doubts: BTreeSet<String>,
     unavailable: BySet<String>,
 }
 
-/// `drafts` has the replica sets that were asked for. Fails if a commit may be restored in part, unless that is accepted.
+/// The adjustments for the requested replica sets in `drafts`. Fails if a commit may be restored in part, unless that
+/// is accepted.
 pub async fn adjustments(
     drafts: BySet<Draft>,
     agreement: Agreement,
@@ -220,7 +221,7 @@ impl Search<'_> {
         Ok(all)
     }
 
-    /// `None`: the archives have no marks there.
+    /// Reads the marks in this time window. None if the archives have none there.
     async fn read(&mut self, window: (u64, u64)) -> anyhow::Result<Option<Reading>> {
         let (mut excerpts, mut may_have_marks) = (BySet::new(), false);
         for (set, draft) in &self.drafts {
@@ -228,7 +229,7 @@ impl Search<'_> {
             may_have_marks = may_have_marks || excerpt.has(&draft.store, may_be_mark).await?;
             excerpts.insert(set.clone(), excerpt);
         }
-        // All or none are read: the index does not show a prepare without a receipt.
+        // All archives are read or none, because the index does not show a prepare without a receipt.
         let mut reading = Reading::default();
         if may_have_marks {
             for (set, draft) in &self.drafts {
@@ -244,7 +245,7 @@ impl Search<'_> {
                 self.doubts
                     .insert(format!("the archive of {set} lacks {}", excerpt.missing));
             }
-            // An archive without marks speaks for the time just behind it, but not for a backup that is much newer.
+            // If an archive has no marks, a short unarchived gap after it is accepted, but not a much newer backup.
             let allowed_us = match self.scope {
                 _ if has_marks => 0,
                 Scope::Exact => u64::MAX,
@@ -259,7 +260,7 @@ impl Search<'_> {
         Ok(has_marks.then_some(reading))
     }
 
-    /// Plans the replica sets that the marks name. Returns whether there is a new one.
+    /// Adds drafts for the replica sets that the marks name. Returns whether any was added.
     async fn add_related(&mut self, reading: &Reading, end_us: u64) -> bool {
         let known = self.drafts.len();
         let marks = Vec::from_iter(reading.logs.values().flat_map(|it| &it.marks));
@@ -271,7 +272,7 @@ impl Search<'_> {
                         Err(error) => drop(self.unavailable.insert(set.clone(), error.to_string())),
                     }
                 }
-                // A keyspace is whole without the branches that lie outside it, but not without the decisions.
+                // A keyspace's restore does not need branches outside the keyspace, but it does need the decisions.
                 let is_outside =
                     self.scope == Scope::Keyspace && matches!(mark.step, XaStep::Decision { .. });
                 if let Some(why) = self.unavailable.get(set).filter(|_| !is_outside) {
@@ -284,7 +285,8 @@ impl Search<'_> {
     }
 }
 
-/// The restore of another replica set to the same moment. `end_us` finds its lineage, also if it has been restored since.
+/// Drafts the restore of another replica set to the same moment. `end_us` selects its lineage, even if it was restored
+/// since.
 async fn related(ledger: Option<Ledger>, aim: &Aim, end_us: u64) -> anyhow::Result<Draft> {
     let ledger = ledger.ok_or_else(|| anyhow::anyhow!("it has no backups"))?;
     let at_time = match aim {
@@ -300,7 +302,7 @@ async fn related(ledger: Option<Ledger>, aim: &Aim, end_us: u64) -> anyhow::Resu
     };
     let plan = store.plan(&shelf, &moment, None).await?;
     let draft = ledger.drafted(store, plan);
-    // Otherwise an archive that is stuck would take the other restores back with it.
+    // A stalled archive is an error, or it would move the other restores back to its end.
     let is_stuck = draft.plan.next.is_none()
         && matches!(moment, Moment::Time { unix_us } if draft.span_us().0 + 2 * MARGIN_US < unix_us);
     anyhow::ensure!(!is_stuck, "its archive ends before that time");

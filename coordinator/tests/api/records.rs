@@ -10,7 +10,7 @@ use vt_proto::wire::{
 
 use super::*;
 
-/// The register of these tests: a table's vschema in the keyspace `shop`.
+/// The key of the record that these tests write: a table's vschema in the keyspace `shop`.
 fn table_key(table: &str) -> RecordKey {
     let key = TableKey {
         keyspace: "shop".to_owned(),
@@ -54,7 +54,7 @@ impl Group {
         client.max_decoding_message_size(64 << 20)
     }
 
-    /// A client of the leader, and a keyspace `shop` on a replica set `main`.
+    /// Creates the keyspace `shop` on the replica set `main`, and returns a client of the leader.
     async fn shop(&self) -> RecordsClient<Channel> {
         let leader = self.leader().await;
         let cluster_id = self.members[&leader].1.status().borrow().cluster_id.clone();
@@ -130,7 +130,7 @@ fn spec(record: &Record) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_written_by_compare_and_set_all_or_none() {
+async fn records_are_written_atomically_with_compare_and_set() {
     let group = Group::start().await;
     let mut client = group.shop().await;
     let first = write(&mut client, "", vec![put_table("a", "1", 0)])
@@ -188,9 +188,9 @@ async fn records_are_written_by_compare_and_set_all_or_none() {
     assert_eq!(all.iter().map(spec).collect::<Vec<_>>(), ["2", "2"]);
 }
 
-/// Two attempts of one request, the first of which is late: its caller was told a conflict by the second one, and that stands.
+/// The first attempt of a request is delayed, and the second gets a conflict. That outcome must be final.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_conflict_that_was_told_stays_when_an_earlier_attempt_arrives_late() {
+async fn a_returned_conflict_stays_final_when_an_earlier_attempt_arrives_late() {
     let group = Group::start().await;
     let mut client = group.shop().await;
     let first = write(&mut client, "", vec![put_table("a", "1", 0)]);
@@ -210,7 +210,7 @@ async fn a_conflict_that_was_told_stays_when_an_earlier_attempt_arrives_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_retries_of_one_request_at_a_time_are_applied_once() {
+async fn concurrent_retries_of_one_request_are_applied_once() {
     const RETRIES: usize = 64;
     let group = Group::start().await;
     let client = group.shop().await;
@@ -231,7 +231,7 @@ async fn many_retries_of_one_request_at_a_time_are_applied_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_serves_watches_and_they_go_on_from_a_revision() {
+async fn every_member_serves_watches_that_resume_from_a_revision() {
     let group = Group::start().await;
     let mut leader = group.shop().await;
     let first = write(&mut leader, "", vec![put_table("a", "1", 0)])
@@ -240,7 +240,7 @@ async fn every_member_serves_watches_and_they_go_on_from_a_revision() {
     for id in 1..=3 {
         let mut client = group.records(id).await;
         let mut updates = watch(&mut client, 0).await;
-        // It begins with everything, as this member knows it, and goes on with what changes.
+        // A watch starts with this member's full state, and continues with changes.
         let begin = next(&mut updates).await;
         assert!(begin.full && !begin.more, "member {id}");
         let mut seen = records(&begin);
@@ -275,7 +275,7 @@ async fn every_member_serves_watches_and_they_go_on_from_a_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_of_one_kind_sees_only_that() {
+async fn a_watch_filtered_by_kind_gets_only_records_of_that_kind() {
     let group = Group::start().await;
     let mut client = group.shop().await;
     let request = WatchRecordsRequest {
@@ -301,7 +301,7 @@ async fn a_watch_of_one_kind_sees_only_that() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_skips_to_the_newest_state() {
-    /// More bytes than the window and the buffers on the way hold together.
+    /// Enough writes to exceed the window and all transport buffers together.
     const WRITES: usize = 160;
     let group = Group::start().await;
     let mut client = group.shop().await;

@@ -12,7 +12,7 @@ use super::*;
 
 type Admin = AdminClient<Channel>;
 
-/// One request, as every attempt sends it.
+/// A request that can be sent repeatedly with the same id.
 #[derive(Clone, Debug)]
 enum Ask {
     Create(CreateKeyspaceRequest),
@@ -66,14 +66,15 @@ fn vschema(table: &str, request_id: &str) -> Ask {
     })
 }
 
-/// What does not fit a group with the keyspace `commerce` at a revision, and fits after [`turn`]; and why it is refused.
+/// Requests that are refused now but would be valid after [`turn`], with their error codes. `commerce` is that
+/// keyspace's revision.
 fn late(commerce: u64, address: &str) -> Vec<(Ask, Code)> {
     let schema = ApplySchemaRequest {
         keyspace: "late".to_owned(),
         statements: vec!["CREATE TABLE a (b INT)".to_owned()],
         request_id: "schema".to_owned(),
     };
-    // Nobody is its primary yet: this one is for the text alone.
+    // The set has no primary, so this request only tests that the error text stays the same.
     let switchover = SwitchoverRequest {
         replica_set: "main".to_owned(),
         candidate: String::new(),
@@ -99,7 +100,7 @@ fn late(commerce: u64, address: &str) -> Vec<(Ask, Code)> {
     ]
 }
 
-/// Now there is a keyspace `late` and none `commerce`, and coordinator 4, nobody has the address, and another member leads.
+/// Replaces keyspace `commerce` by `late`, adds coordinator 4, frees the address of `moved`, and changes the leader.
 async fn turn(group: &Group, admin: &mut Admin, moved: u64) -> Admin {
     for ask in [delete("commerce", 0, ""), create("late", "")] {
         ask.send(admin).await.unwrap();
@@ -119,7 +120,7 @@ async fn turn(group: &Group, admin: &mut Admin, moved: u64) -> Admin {
     })
     .await
     .unwrap();
-    // Who leads no more must not be asked: it would name the leader, and refuse nothing.
+    // Connects to the new leader: the old one would only redirect, and refuse nothing.
     let mut admin = AdminClient::new(group.channel(to).await);
     let address = wire::SetCoordinatorAddressRequest {
         id: moved,
@@ -131,7 +132,7 @@ async fn turn(group: &Group, admin: &mut Admin, moved: u64) -> Admin {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_that_was_told_stays_when_an_earlier_attempt_arrives_late() {
+async fn a_returned_refusal_stays_final_when_an_earlier_attempt_arrives_late() {
     let (group, mut admin, commerce) = with_keyspace().await;
     let leader = group.leader().await;
     let moved = (1..=3).find(|id| *id != leader).unwrap();
@@ -158,11 +159,11 @@ async fn a_refusal_that_was_told_stays_when_an_earlier_attempt_arrives_late() {
     let standing: Vec<_> = records.map(|it| (it.id, it.standing())).collect();
     let all = [1, 2, 3, 4].map(|id| (id, wire::Standing::Voter));
     assert_eq!(standing, all);
-    // Under an id of its own each is a new request.
+    // With a new id, the same request is evaluated again.
     vschema("a", "another").send(&mut admin).await.unwrap();
 }
 
-/// What the caller's own id makes too long is refused as such, whatever the state is: nothing could be remembered of it.
+/// A request id that is too long is refused whatever the state, because its outcome could not be stored.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_id_too_long_to_be_remembered_is_malformed() {
     let (_group, mut admin, _) = with_keyspace().await;

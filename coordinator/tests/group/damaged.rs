@@ -9,7 +9,7 @@ use std::{
 
 use vt_kit::eventually;
 
-/// The optimised program where the tests have one, for it is built otherwise than the tests are.
+/// The optimised binary from `VT_BIN_DIR` if that is set, because it is built differently from the test binary.
 fn program() -> PathBuf {
     let folder = env::var_os("VT_BIN_DIR").filter(|folder| !folder.is_empty());
     folder.map_or_else(
@@ -43,7 +43,7 @@ async fn lives_until_it_leads(directory: &Path) {
 }
 
 #[tokio::test]
-async fn damaged_files_end_the_process_with_the_way_out() {
+async fn damaged_files_make_the_process_exit_with_an_error_that_names_the_fix() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     let data_dir = at.join("data");

@@ -30,7 +30,7 @@ use vt_proto::{
 };
 use vt_tls::listen::Limits;
 
-/// Longer than anything here may take on a busy machine.
+/// A timeout long enough for any step on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_millis(10);
 
@@ -40,7 +40,7 @@ struct Running {
     task: JoinHandle<anyhow::Result<()>>,
 }
 
-/// Members that run are in `running`.
+/// A group of coordinators in this process.
 struct Group {
     configs: BTreeMap<u64, Config>,
     running: BTreeMap<u64, Running>,
@@ -82,7 +82,7 @@ impl Group {
     }
 
     async fn start_member(&mut self, id: u64) {
-        // The member before it may still be letting go.
+        // The previous instance may still hold its ports or its directory.
         let start = async || App::start(self.configs[&id].clone()).await;
         let app = eventually_ok("the member starts", start).await.unwrap();
         let stop = CancellationToken::new();
@@ -96,7 +96,7 @@ impl Group {
         self.running.insert(id, Running { handle, stop, task });
     }
 
-    /// Ends a member without a word to anybody.
+    /// Aborts a member without a graceful shutdown.
     async fn kill(&mut self, id: u64) {
         let member = self.running.remove(&id).unwrap();
         member.task.abort();
@@ -121,7 +121,7 @@ impl Group {
         .unwrap()
     }
 
-    /// Writes as a client does: again and again with one request id until the outcome is known.
+    /// Writes like a client: retries with the same request id until the outcome is known.
     async fn write(&self, command: Command) -> Revision {
         eventually_ok("a write", async || {
             let leader = self.leader().await;
@@ -150,7 +150,7 @@ impl Group {
         }
     }
 
-    /// All running members hold the same state.
+    /// Waits until all running members have the same state.
     async fn agree(&self) {
         let began = Instant::now();
         loop {
@@ -194,7 +194,7 @@ async fn writes_survive_the_death_of_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_survive_the_death_of_all() {
+async fn writes_survive_the_death_of_all_members() {
     let mut group = Group::start(3).await;
     let first = group.write(create("before")).await;
     for id in 1..=3 {
@@ -211,7 +211,7 @@ async fn writes_survive_the_death_of_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopping_leader_hands_over() {
+async fn a_stopping_leader_transfers_leadership() {
     let mut group = Group::start(3).await;
     group.write(create("a")).await;
     let old = group.leader().await;
@@ -219,7 +219,7 @@ async fn a_stopping_leader_hands_over() {
     group.stop(old).await;
     let new = group.leader().await;
     assert_ne!(old, new);
-    // One step further: no election was lost, nobody waited for a time-out of the old leader.
+    // The term grows by exactly one: no election failed, and no member waited for the old leader to time out.
     assert_eq!(group.running[&new].handle.status().borrow().term, term + 1);
     group.write(create("b")).await;
     assert_eq!(group.keyspaces().await, ["a", "b"]);
@@ -275,7 +275,7 @@ async fn a_member_far_behind_catches_up_by_snapshot() {
             handle.propose(command).await
         }
     };
-    // More than a snapshot and the tail that is kept behind it.
+    // Enough entries for a snapshot plus the log tail that is kept after it.
     for batch in 0..16 {
         let writes: Vec<_> = (0..1_000u64)
             .map(|n| tokio::spawn(write(batch * 1_000 + n)))
@@ -301,9 +301,9 @@ async fn a_member_far_behind_catches_up_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_starts_touch_nothing() {
+async fn a_failed_start_leaves_the_data_directory_untouched() {
     let mut group = Group::start(1).await;
-    // Until it leads, its directory may belong to no cluster yet.
+    // Until the member is leader, its directory may not be bound to a cluster.
     group.leader().await;
     let config = group.configs[&1].clone();
     // The port is taken.
@@ -345,7 +345,7 @@ async fn bad_starts_touch_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_emptied_directory_does_not_vote_again() {
+async fn a_member_with_an_emptied_data_directory_refuses_to_start() {
     let mut group = Group::start(3).await;
     group.write(create("a")).await;
     let leader = group.leader().await;

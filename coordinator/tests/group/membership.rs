@@ -27,7 +27,7 @@ use vt_proto::{
 
 use super::{DEADLINE, STEP};
 
-/// Members by id; ids are given by the group.
+/// Coordinator processes by id. The group assigns the ids.
 struct Members {
     directory: TempDir,
     ports: Vec<SocketAddr>,
@@ -89,7 +89,7 @@ impl Members {
         }
     }
 
-    /// A removed member ends by itself.
+    /// Waits for a removed member to exit by itself.
     async fn ended(&mut self, id: u64) {
         let mut child = self.running.remove(&id).unwrap();
         eventually("the member ends", async || child.try_wait().unwrap())
@@ -131,7 +131,7 @@ impl Members {
         answer.await.into_inner()
     }
 
-    /// Waits until these vote and nobody else is in the group.
+    /// Waits until exactly these members are in the group, all as voters.
     async fn voters(&self, expected: &[u64]) {
         let began = Instant::now();
         loop {
@@ -220,7 +220,7 @@ impl Members {
         answer.await.into_inner().cells
     }
 
-    /// Waits until this member itself has what was written: one that has just joined may be a voter before.
+    /// Waits until this member's own state has the cell. A new member may become a voter before that.
     async fn has(&self, id: u64, cell: &str) {
         let began = Instant::now();
         let request = wire::GetClusterRequest { stale: true };
@@ -271,7 +271,7 @@ impl Drop for Members {
     }
 }
 
-/// One member, made to three.
+/// Starts one member, and grows the group to three.
 async fn three() -> Members {
     let mut members = Members::new();
     let first = members.address();
@@ -290,7 +290,7 @@ async fn three() -> Members {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_grows_loses_a_member_replaces_it_and_shrinks() {
     let mut members = three().await;
-    // One is lost with its disk; another one takes its place under its address.
+    // Member 2 is lost with its disk, and a new one replaces it at the same address.
     members.kill(2);
     fs::remove_dir_all(members.path(2, "data")).unwrap();
     let address = members.at[&2];
@@ -306,7 +306,7 @@ async fn a_group_grows_loses_a_member_replaces_it_and_shrinks() {
     assert_eq!(answer.await.into_inner().id, 4);
     members.join(4, address);
     members.voters(&[1, 3, 4]).await;
-    // Leadership goes where it is asked to go, and the leader leaves like any other.
+    // Leadership moves to the requested member, and a leader can be removed like any other.
     let request = wire::TransferLeadershipRequest { to: 4 };
     members
         .ask(|channel| async move { AdminClient::new(channel).transfer_leadership(request).await })
@@ -324,7 +324,7 @@ async fn a_group_grows_loses_a_member_replaces_it_and_shrinks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_group_begins_again_from_a_backup() {
+async fn a_lost_group_is_restored_from_a_backup() {
     let mut members = three().await;
     let bytes = members.backup(2).await;
     let backup = Backup::from_bytes(&bytes).unwrap();

@@ -129,7 +129,7 @@ impl Client {
         unreachable!("the addresses are cycled for ever");
     }
 
-    /// A replica set comes from the first report of a tablet in it.
+    /// Creates a replica set by sending the first report of one of its tablets.
     async fn register_tablet(&self) {
         self.ask(|channel| async move {
             let (sender, receiver) = tokio::sync::mpsc::channel(1);
@@ -194,11 +194,11 @@ fn report() -> Report {
     })
 }
 
-/// Keyspaces that one writer creates.
+/// The number of keyspaces that the writer creates.
 const KEYSPACES: usize = 60;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledged_writes_survive_kill_9_of_any_and_of_all() {
+async fn acknowledged_writes_survive_kill_9_of_each_member_and_of_all() {
     let mut processes = Processes::start();
     let client = processes.client();
     client.register_tablet().await;
@@ -219,7 +219,7 @@ async fn acknowledged_writes_survive_kill_9_of_any_and_of_all() {
         .await
         .unwrap();
     };
-    // Each member once: the leader is among them.
+    // Each member is killed once, so the leader is among them.
     for (count, position) in [(5, 0), (15, 1), (25, 2)] {
         reached(count).await;
         processes.kill(position);

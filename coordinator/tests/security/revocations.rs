@@ -8,7 +8,7 @@ fn id_of(files: &TlsFiles) -> String {
     files.load().unwrap().leaf.identity.id.to_string()
 }
 
-/// Waits until the leader has heard which formats the members understand.
+/// Revokes a certificate, retrying until the leader knows which formats the members understand.
 async fn revoke(operator: &Channel, id: &str, force: bool) -> Result<(), Status> {
     let request = RevokeRequest {
         id: id.to_owned(),

@@ -10,7 +10,7 @@ use vt_proto::wire::{
 
 use super::*;
 
-/// Its users file has `root`.
+/// A mock router whose users file has `root`.
 struct Router {
     outbox: mpsc::Sender<wire::RouterMessage>,
     orders: Streaming<wire::RouterOrder>,
@@ -40,7 +40,7 @@ impl Router {
         self.outbox.send(message).await.unwrap();
     }
 
-    /// The next order that is no inspection by the leader.
+    /// The next message from the leader. Inspection requests are answered and skipped.
     async fn next(&mut self) -> router_order::What {
         loop {
             let order = timeout(DEADLINE, self.orders.message()).await.unwrap();
@@ -62,7 +62,7 @@ impl Router {
         }
     }
 
-    /// It claims that the user is an administrator. Returns the refusal.
+    /// Sends a request for `user`, claiming that it is an administrator. Returns the refusal.
     async fn ask(&mut self, user: &str, what: What) -> String {
         let question = wire::SessionQuestion {
             id: 1,
@@ -135,7 +135,7 @@ async fn as_a_viewer(group: &Group, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_router_gets_no_more_than_its_user_and_a_viewer_no_name() {
+async fn a_router_is_limited_to_its_users_rights_and_a_viewer_sees_no_user_name() {
     let group = Group::start().await;
     create_user(
         &AdminClient::new(group.channel(Role::Operator, "ann").await),

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn the_command_line_definition_passes_claps_checks() {
         Cli::command().debug_assert();
     }
 
@@ -119,7 +119,7 @@ mod tests {
     ];
 
     #[test]
-    fn commands_parse() {
+    fn the_example_command_lines_parse() {
         for line in EXAMPLES {
             let words = std::iter::once("vtctl").chain(line.split(' '));
             if let Err(error) = Cli::try_parse_from(words) {

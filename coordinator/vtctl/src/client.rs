@@ -26,14 +26,14 @@ use crate::failure::{Failure, Kind};
 const LEADER_KEY: &str = "vitrail-leader";
 /// The metadata key that says whether the same request may be sent again.
 const RETRYABLE_KEY: &str = "vitrail-retryable";
-/// A member that has not accepted a connection by then is tried again later: others may be alive.
+/// The timeout for connecting to one member. It is short, because other members may be alive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// One attempt; longer than the leader's own limit for a proposal, so that its answer is heard.
+/// The timeout of one attempt. It exceeds the leader's own limit for a proposal, so that its answer arrives.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pauses between attempts grow from the first to the second: an election takes about a second.
+/// The pause between attempts grows from `BACKOFF_MIN` to `BACKOFF_MAX`. An election takes about a second.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(800);
-/// The largest answer: far above the design limit of the topology's lists, far below the memory of a host.
+/// The size limit of an answer: far above the largest planned topology list, far below a host's memory.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The generated client of one gRPC service of the admin API.
@@ -52,15 +52,15 @@ macro_rules! services {
 }
 services! { AdminClient, BackupsClient, CertificatesClient, OnCallClient, RecordsClient, WorkflowsClient }
 
-/// A connection to the leader, whoever it is.
+/// A client that sends requests to the current leader.
 pub struct Client {
     addresses: Vec<String>,
-    /// None: plaintext.
+    /// None without TLS.
     tls: Option<TlsFiles>,
     timeout: Duration,
-    /// How long an answer may take, where that is longer than usual.
+    /// A longer timeout for the answer, for slow calls.
     patience: Option<Duration>,
-    /// Members in a row that do not accept our certificate, or whose certificate we do not accept.
+    /// The number of consecutive members that rejected our certificate, or whose certificate we rejected.
     distrust: usize,
     /// The member that answered last, and the connection to it.
     connected: Option<(String, Channel)>,
@@ -68,9 +68,9 @@ pub struct Client {
     next: usize,
 }
 
-/// What one failed attempt means.
+/// What to do after a failed attempt.
 enum Verdict {
-    /// This member is the leader.
+    /// Retry at this address, which is the leader's.
     Follow(String),
     /// Another attempt may succeed.
     Retry(String),
@@ -92,7 +92,7 @@ impl Client {
         }
     }
 
-    /// For calls that take long: the leader is still sought within the usual limit.
+    /// Allows more time for the answer to a slow call. Finding the leader keeps the usual timeout.
     #[must_use]
     pub fn patient(mut self, patience: Duration) -> Self {
         self.patience = Some(patience);
@@ -143,7 +143,7 @@ impl Client {
         let mut request = Request::new(request);
         request.set_timeout(limit);
         let mut service = S::on(channel.clone());
-        // The small extra lets the member's own answer to an expired deadline arrive.
+        // The small extra time lets the member's own deadline error arrive.
         let answer = tokio::time::timeout(limit + BACKOFF_MIN, send(&mut service, request)).await;
         match answer {
             Ok(Ok(answer)) => {
@@ -176,7 +176,7 @@ impl Client {
                 if self.distrust < self.addresses.len() {
                     return Err(Verdict::Retry(format!("{address}: {}", error.what)));
                 }
-                // All of them: the certificate will not get better by waiting.
+                // TLS has failed with every member, so retrying will not help.
                 Err(Verdict::Final(distrusted(&address, &error)))
             }
             Err(error) => Err(Verdict::Retry(format!("{address}: {}", error.what))),
@@ -224,7 +224,7 @@ pub async fn dial(address: &str, tls: Option<&TlsFiles>) -> Result<Channel, Fail
         })
 }
 
-/// What the refusal of one coordinator that was asked for itself means.
+/// Converts the error of a coordinator that was addressed directly, without following the leader.
 pub fn failure_of(address: &str, status: &Status) -> Failure {
     match judge(address, status) {
         Verdict::Final(failure) => failure,
@@ -236,7 +236,7 @@ pub fn failure_of(address: &str, status: &Status) -> Failure {
     }
 }
 
-/// An id for a write: the same one in every retry of it.
+/// A new request id for a write. All retries of the write use the same one.
 pub fn request_id() -> String {
     format!("vtctl-{:032x}", rand::random::<u128>())
 }
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn statuses_are_followed_retried_or_final() {
+    fn each_grpc_error_leads_to_a_redirect_a_retry_or_a_failure() {
         let shown = |status: &Status| match judge("a:1", status) {
             Verdict::Follow(leader) => format!("follow {leader}"),
             Verdict::Retry(why) => format!("retry {why}"),
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_there_is_unreachable_within_the_time_limit() {
+    async fn a_call_without_a_listening_coordinator_fails_as_unreachable_within_the_timeout() {
         let address = vt_kit::ports::address().to_string();
         let mut client = Client::new(vec![address.clone()], None, Duration::from_millis(200));
         let request = vt_proto::wire::GetClusterRequest { stale: false };

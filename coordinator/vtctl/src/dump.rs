@@ -28,19 +28,19 @@ pub use survey::Survey;
 use text::code;
 pub use text::quoted;
 
-/// The files of a dump, and what is wanted of them.
+/// The files of a dump, and which of their contents to import.
 #[derive(Debug)]
 pub struct Dump {
     pub parts: Vec<Part>,
     pub keyspace: String,
-    /// The one to take where the dump has several databases.
+    /// The database to import if the dump has several.
     pub database: Option<String>,
 }
 
-/// Something that a dump holds.
+/// One element of a dump, as the reader yields it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item {
-    /// What follows belongs to this database.
+    /// The following items belong to this database.
     Database(String),
     /// The character set and collation of a database, as table options.
     Defaults(String, String),
@@ -48,7 +48,7 @@ pub enum Item {
     Definition(Definition),
     Step(DumpStep),
     Rows(Rows),
-    /// The dump's tool noted that it wrote so many rows of this table.
+    /// The number of rows that the dump tool recorded for this table.
     Count(String, u64),
     Remark(Severity, String),
 }
@@ -58,21 +58,21 @@ pub enum Item {
 pub struct Rows {
     pub table: String,
     pub settings: Settings,
-    /// Their names in parentheses; empty for all columns.
+    /// The column names in parentheses. Empty for all columns.
     pub columns: Vec<u8>,
-    /// What stands behind VALUES.
+    /// The text after VALUES.
     pub values: Vec<u8>,
     pub count: u64,
 }
 
 impl Rows {
-    /// The statement that loads them.
+    /// The INSERT statement that loads these rows.
     pub fn insert(&self) -> Vec<u8> {
         let head = format!("INSERT INTO {} ", quoted(&self.table));
         [head.as_bytes(), &self.columns, b" VALUES ", &self.values].concat()
     }
 
-    /// Where `column` stands in each row. `all` are the table's columns.
+    /// The index of `column` in each row. `all` are the table's columns.
     fn position(&self, all: &[String], column: &str) -> Option<usize> {
         let mut listed = code(&self.columns, &self.settings.options()).peekable();
         if listed.peek().is_none() {

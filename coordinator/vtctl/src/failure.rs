@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Decides the exit code; `vtctl --help` documents it.
+/// The kind of a failure. It determines the exit code, which `vtctl --help` documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Failed,
@@ -25,12 +25,12 @@ impl Kind {
     }
 }
 
-/// A command that did not do what it should.
+/// The error of a failed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub kind: Kind,
     pub message: String,
-    /// What to do about it; may be empty.
+    /// The next step to suggest to the operator; may be empty.
     pub next: String,
 }
 
@@ -44,7 +44,7 @@ impl Failure {
         }
     }
 
-    /// The same failure with the next step.
+    /// Sets the next step to suggest to the operator.
     #[must_use]
     pub fn next(mut self, next: impl fmt::Display) -> Self {
         self.next = next.to_string();
@@ -60,12 +60,12 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The exit code of an error: that of the failure in its chain, else that of any other error.
+/// The exit code of the `Failure` in the error's chain, or that of `Kind::Failed` if there is none.
 pub fn exit_code(error: &anyhow::Error) -> u8 {
     find(error).map_or(Kind::Failed, |f| f.kind).exit_code()
 }
 
-/// The text for the terminal: the chain in one sentence, then the next step.
+/// Formats an error for the terminal: its chain of causes on one line, then the next step.
 pub fn describe(error: &anyhow::Error) -> String {
     let next = find(error).map_or("", |failure| failure.next.as_str());
     let separator = if next.is_empty() { "" } else { "\n  next: " };
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_failure_in_the_chain_decides() {
+    fn a_wrapped_failure_determines_the_exit_code_and_next_step() {
         let failure = Failure::new(Kind::NotFound, "no keyspace a").next("vtctl keyspace list");
         let wrapped = Err::<(), _>(failure).context("applying").unwrap_err();
         assert_eq!(exit_code(&wrapped), 3);

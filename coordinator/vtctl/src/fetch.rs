@@ -8,7 +8,7 @@ use crate::{
     views::{replica_set::ReplicaSet, tablet::Tablet},
 };
 
-/// The tablets of that alias, or all.
+/// Fetches the tablet with this alias, or all tablets if `alias` is empty.
 pub async fn fetch_tablets(client: &mut Client, alias: String) -> Result<Vec<Tablet>, Failure> {
     let request = ListTabletsRequest {
         stale: false,
@@ -18,7 +18,7 @@ pub async fn fetch_tablets(client: &mut Client, alias: String) -> Result<Vec<Tab
     Ok(answer.tablets.into_iter().map(Tablet::from).collect())
 }
 
-/// The replica sets of that name, or all.
+/// Fetches the replica set with this name, or all replica sets if `name` is empty.
 pub async fn fetch_sets(client: &mut Client, name: &str) -> Result<Vec<ReplicaSet>, Failure> {
     let request = ListReplicaSetsRequest {
         stale: false,

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_checked() {
+    fn coordinator_addresses_need_a_host_and_a_valid_port() {
         assert_eq!(addresses("a:1, b:2,").unwrap(), ["a:1", "b:2"]);
         for bad in ["a", "a:", ":1", "a:0", "a:b", "a:70000"] {
             assert_eq!(addresses(bad).unwrap_err().kind, Kind::Usage, "{bad}");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn time_limits_are_checked() {
+    fn timeouts_are_parsed_and_invalid_ones_are_rejected() {
         assert_eq!(seconds("0.5").unwrap(), Duration::from_millis(500));
         assert_eq!(seconds("30s").unwrap(), Duration::from_secs(30));
         for bad in ["", "0", "-1", "x", "1e30", "86401"] {

@@ -33,27 +33,27 @@ pub use link::Link;
 use link::server_error;
 pub use replicas::Replicas;
 
-/// In front of the fingerprint in the name of the table that marks an unfinished import.
+/// The name prefix of the table that marks an unfinished import. The dump's fingerprint follows it.
 const MARK: &str = "_vt_import_";
-/// A table, column, key, primary key, routine, trigger, event, foreign key or check of this name is there.
+/// MySQL's "already exists" errors for a table, column, key, primary or foreign key, routine, trigger, event or check.
 const EXISTS: [u16; 9] = [1050, 1060, 1061, 1068, 1304, 1359, 1537, 1826, 3822];
 
-/// A syntax error, an unknown character set, an unknown collation.
+/// MySQL's error codes for a syntax error, an unknown character set and an unknown collation.
 const UNREADABLE: [u16; 3] = [1064, 1115, 1273];
 
-/// One import, from the first table to the last trigger.
+/// The state of one import of a dump into a keyspace.
 pub struct Import<'a> {
     pub dump: Arc<Dump>,
     pub survey: &'a mut Survey,
     pub present: Present,
-    /// Of a sharded keyspace.
+    /// The keyspace's vschema, if it is sharded.
     pub vschema: Option<CompiledKeyspace>,
     pub link: Link,
     pub replicas: Replicas<'a>,
     pub threads: usize,
 }
 
-/// What a keyspace has of the tables that a dump names.
+/// Queries the keyspace for the current state of the tables that the dump names.
 pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
     let column = |rows: Vec<Row>, index: usize| -> Vec<String> {
         rows.iter()
@@ -66,7 +66,7 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
     for table in column(link.ask("SHOW TABLES").await?, 0) {
         present.is_resumed |=
             !is_ordered && table.strip_prefix(MARK) == Some(&survey.fingerprint());
-        // In order, a trigger or an UPDATE may write to any table that the dump names.
+        // In an ordered import, a trigger or an UPDATE may write to any table that the dump names.
         let gets_rows = survey.contents.contains_key(&table)
             || (is_ordered && survey.order.names.contains(&table));
         let name = quoted(&table);
@@ -94,9 +94,9 @@ pub async fn look(link: &mut Link, survey: &Survey) -> anyhow::Result<Present> {
     Ok(present)
 }
 
-/// Has a server parse each CREATE TABLE, which finds what only MariaDB or an older MySQL accepts. PREPARE creates nothing.
+/// Checks each CREATE TABLE with PREPARE, which creates nothing, to find syntax only MariaDB or an older MySQL accepts.
 pub async fn check_syntax(link: &Link, survey: &mut Survey) {
-    // The keyspace may not be there yet. A server parses a statement before it misses the database.
+    // The keyspace may not exist yet. MySQL reports syntax errors before it reports a missing database.
     let (mut link, mut obstacles) = (link.in_keyspace(""), Vec::new());
     for table in survey
         .definitions
@@ -182,7 +182,7 @@ impl Import<'_> {
         }
     }
 
-    /// Views may need each other, so what fails is tried again as long as something else succeeds.
+    /// Creates the remaining definitions. Views may depend on each other, so failures are retried while others succeed.
     async fn define_later(&mut self, mut waiting: Vec<&Definition>) -> anyhow::Result<()> {
         let mut progress = Progress::quietly();
         loop {
@@ -207,7 +207,7 @@ impl Import<'_> {
         }
     }
 
-    /// A sequence must not give a number that the old table has given. That of an empty table needs its first row, too.
+    /// Raises each sequence above the ids the source table used. An empty table's sequence also needs its first row.
     async fn raise_sequences(&mut self) -> anyhow::Result<()> {
         let mut by_hand = Vec::new();
         let mut tables = BTreeMap::from_iter(self.survey.contents.keys().map(|it| (it, 1_u64)));
@@ -231,7 +231,7 @@ impl Import<'_> {
                 quoted(table)
             );
             let rows = self.link.ask(&highest).await?;
-            // NULL for an empty table.
+            // MAX() returns NULL for an empty table.
             let highest: Option<u64> = rows.first().and_then(|row| row.get_opt(0)?.ok());
             let next = highest.unwrap_or(0).saturating_add(1).max(first);
             let sequence = &numbered.sequence;

@@ -42,7 +42,7 @@ pub fn command() -> clap::Command {
     <cli::Cli as clap::CommandFactory>::command()
 }
 
-/// The whole program.
+/// Runs vtctl, and returns its exit code.
 pub fn main() -> ExitCode {
     end_at_panics();
     let words: Vec<_> = env::args_os().collect();
@@ -62,7 +62,7 @@ pub fn main() -> ExitCode {
         match vitess {
             Some(invocation) => Box::pin(invocation.run()).await,
             None => {
-                // Mistakes on the command line end here, with clap's own message and exit code 2.
+                // On a usage error, clap prints its own message and exits here with code 2.
                 let cli = cli::Cli::parse_from(words);
                 Box::pin(commands::run(cli.command, &cli.global)).await
             }
@@ -86,7 +86,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
     ExitCode::from(failure::exit_code(error))
 }
 
-/// A panic in any task ends the program, as one here would: half of a command is never taken for all of it.
+/// Aborts the process on a panic in any task, so that a partly executed command is never reported as successful.
 fn end_at_panics() {
     let say = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {

@@ -10,8 +10,7 @@ pub mod login;
 pub mod ports;
 pub mod process;
 
-/// A directory of this user, as the XDG base directory specification finds it: by its variable, else below HOME. What is not absolute does
-/// not count.
+/// Finds a user directory by the XDG specification: from `variable`, or else below HOME. Relative paths are ignored.
 pub fn user_dir(variable: &str, below_home: &str) -> Option<PathBuf> {
     let set = |name| {
         env::var_os(name)

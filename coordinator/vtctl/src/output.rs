@@ -63,7 +63,7 @@ pub fn table<const N: usize>(
 /// The same where the columns are known only when it is printed.
 pub fn wide_table(headers: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
-    // A terminal that does not know its width must not squeeze columns to a letter.
+    // If the terminal reports an implausibly small width, do not shrink the columns to fit it.
     let arrangement = match table.width() {
         Some(width) if width < WIDTH_MIN => ContentArrangement::Disabled,
         _ => ContentArrangement::Dynamic,
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_short() {
+    fn durations_are_printed_in_a_compact_unit() {
         for (given, printed) in [
             (0, "0 ms"),
             (999, "999 ms"),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_a_dash() {
+    fn a_missing_or_empty_value_is_printed_as_a_dash() {
         assert_eq!(or_dash::<u64>(None), "-");
         assert_eq!(or_dash(Some("")), "-");
         assert_eq!(or_dash(Some(4)), "4");

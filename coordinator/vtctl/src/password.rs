@@ -13,12 +13,12 @@ use vt_proto::{text::unmarked, user::PasswordHashes};
 
 use crate::failure::{Failure, Kind};
 
-/// A line that is longer is no password but a mistake.
+/// The maximum length of a password line. A longer one is assumed to be a mistake.
 const LENGTH_MAX: u64 = 4_096;
 
 /// Where a password comes from.
 pub enum Source {
-    /// The person at the terminal, asked twice; or the first line of what is piped in.
+    /// Prompts twice on a terminal, or reads the first line of piped input.
     Input,
     File(PathBuf),
 }
@@ -29,7 +29,7 @@ impl Source {
     }
 }
 
-/// What the coordinators keep of the password.
+/// Reads a new password, and returns the hashes that the coordinators store.
 pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
     let password = read(source, true)?;
     if password.is_empty() {
@@ -45,7 +45,7 @@ pub fn hashes(source: &Source) -> anyhow::Result<PasswordHashes> {
     Ok(hash(password.as_bytes()))
 }
 
-/// The password itself. A person types a new one twice.
+/// Reads a password in plain text. On a terminal, a new password must be typed twice.
 pub fn read(source: &Source, is_new: bool) -> anyhow::Result<String> {
     Ok(match source {
         Source::File(path) => {
@@ -60,7 +60,7 @@ pub fn read(source: &Source, is_new: bool) -> anyhow::Result<String> {
     })
 }
 
-/// The hashes of a password that is at hand.
+/// Computes the SHA-1 and SHA-256 double hashes of a password.
 pub fn hash(password: &[u8]) -> PasswordHashes {
     PasswordHashes {
         native: sha1::Sha1::digest(sha1::Sha1::digest(password)).into(),
@@ -71,7 +71,7 @@ pub fn hash(password: &[u8]) -> PasswordHashes {
 fn first_line(from: impl io::Read) -> anyhow::Result<String> {
     let mut line = String::new();
     let read = BufReader::new(from.take(LENGTH_MAX)).read_line(&mut line);
-    // The error of a line that is no text could quote it.
+    // Report only the error's kind: the full error for invalid UTF-8 could quote the password.
     read.map_err(|error| {
         Failure::new(
             Kind::Usage,
@@ -103,12 +103,12 @@ fn prompt(text: &str) -> anyhow::Result<String> {
     out.flush()?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
-    // The Enter was not shown either.
+    // The user's Enter was not echoed, so print the newline.
     writeln!(out)?;
     Ok(line.trim_end_matches(['\n', '\r']).to_owned())
 }
 
-/// A terminal that does not show what is typed, for as long as this lives.
+/// Turns off the terminal's echo until this value is dropped.
 struct Silent(Termios);
 
 impl Silent {
@@ -123,7 +123,7 @@ impl Silent {
 
 impl Drop for Silent {
     fn drop(&mut self) {
-        // If it does not work the person sees it: `reset` helps.
+        // Ignore a failure: the user will notice that echo is still off, and can run `reset`.
         let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0);
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_line_counts() {
+    fn only_the_first_line_is_read_as_the_password() {
         for (given, read) in [
             ("secret\nmore", "secret"),
             ("se cret\r\n", "se cret"),
@@ -145,9 +145,9 @@ mod tests {
         assert!(!error.to_string().contains("255"));
     }
 
-    /// As `SELECT SHA1(UNHEX(SHA1('secret')))` and `SHA2(UNHEX(SHA2('secret', 256)), 256)` say.
+    /// The hashes must match `SELECT SHA1(UNHEX(SHA1('secret')))` and `SHA2(UNHEX(SHA2('secret', 256)), 256)`.
     #[test]
-    fn hashes_are_those_of_mysql() {
+    fn password_hashes_match_those_of_mysql() {
         let hex = |bytes: &[u8]| -> String { bytes.iter().map(|it| format!("{it:02x}")).collect() };
         let hashes = hash(b"secret");
         assert_eq!(

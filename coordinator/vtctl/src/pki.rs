@@ -30,25 +30,25 @@ use disk::{make_dir, write};
 const BUNDLE: &str = "ca.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const KEY: &str = "key.pem";
-/// Days that a certificate is good for, unless somebody says otherwise.
+/// The default validity of a certificate, in days.
 pub const LEAF_DAYS: u32 = 365;
-/// Days of a CA of our own.
+/// The validity of a generated CA, in days.
 pub const AUTHORITY_DAYS: u32 = 3_650;
-/// Names become names of directories and stand in logs.
+/// Certificate names are limited because they are used as directory names and appear in logs.
 const NAME_LENGTH_MAX: usize = 48;
 
-/// What a certificate is to say.
+/// The contents of a certificate to be issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub role: Role,
     pub name: String,
-    /// Names and addresses under which it is reached.
+    /// The host names and IP addresses at which the certificate's holder is reached.
     pub hosts: Vec<String>,
     pub valid: Duration,
 }
 
 impl Request {
-    /// A request that can be fulfilled.
+    /// Validates the request.
     pub fn check(&self) -> Result<(), Failure> {
         let refuse = |what: String, next: &str| Err(Failure::new(Kind::Usage, what).next(next));
         let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -83,25 +83,25 @@ impl Request {
     }
 }
 
-/// A certificate of the directory.
+/// An issued certificate in the PKI directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where its files lie.
+    /// The paths of the certificate's files.
     pub files: TlsFiles,
     pub leaf: Leaf,
-    /// Signed by the CA that signs now; false: by the one that is being replaced.
+    /// True if signed by the current CA, false if signed by the CA that is being replaced.
     pub current: bool,
 }
 
-/// The directory.
+/// A PKI directory, which holds the CA and the issued certificates.
 pub struct Pki {
     dir: PathBuf,
-    /// One command changes it at a time; the kernel drops the lock with the process.
+    /// Lets only one command change the directory at a time. The kernel releases the lock when the process exits.
     _lock: fs::File,
 }
 
 impl Pki {
-    /// Makes the directory with its CA: a new one, or that of the user.
+    /// Creates a PKI directory with the given CA, which is either newly generated or supplied by the user.
     pub fn init(dir: &Path, authority: &Authority) -> anyhow::Result<Self> {
         authority.check()?;
         make_dir(dir)?;
@@ -121,7 +121,7 @@ impl Pki {
         Ok(pki)
     }
 
-    /// The PKI of the directory.
+    /// Opens and locks an existing PKI directory.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         if !dir.join("ca/current.pem").exists() {
             return Err(
@@ -140,7 +140,7 @@ impl Pki {
         })
     }
 
-    /// Makes a certificate and its files. One that is there already is refused: it is replaced by a rotation.
+    /// Issues a certificate and writes its files. Fails if it already exists: use a rotation to replace it.
     pub fn issue(&self, request: &Request) -> anyhow::Result<Entry> {
         request.check()?;
         if self.files(&request.folder()).certificate.exists() {
@@ -197,7 +197,7 @@ impl Pki {
             let files = self.files(&name);
             let text = match fs::read(&files.certificate) {
                 Ok(text) => text,
-                // A crash before the first certificate was written: there is nothing yet.
+                // A crash left this folder before its first certificate was written, so skip it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => {
                     return Err(error)
@@ -215,14 +215,14 @@ impl Pki {
         Ok(all)
     }
 
-    /// The CAs that are accepted; the signing one first.
+    /// The trusted CAs, with the signing CA first.
     pub fn authorities(&self) -> anyhow::Result<Vec<Leaf>> {
         let bundle = self.bundle()?;
         let all = Leaf::read_all_pem(bundle.as_bytes());
         all.map_err(|what| anyhow::anyhow!("{}: {what}", self.dir.join(BUNDLE).display()))
     }
 
-    /// New keys and certificates in place of these, for the same roles, names, hosts and time.
+    /// Replaces these certificates and their keys, keeping their roles, names, hosts and validity periods.
     pub fn rotate(&self, entries: &[Entry]) -> anyhow::Result<Vec<Entry>> {
         let renew = |entry: &Entry| {
             let identity = &entry.leaf.identity;
@@ -240,7 +240,7 @@ impl Pki {
         entries.iter().map(renew).collect()
     }
 
-    /// Begins to replace the CA: everybody accepts the old one and the new one, which signs from now on.
+    /// Starts replacing the CA. Both CAs are trusted, and the new one signs from now on.
     pub fn rotate_authority(&self, fresh: &Authority) -> anyhow::Result<()> {
         fresh.check()?;
         if self.authorities()?.len() > 1 {
@@ -254,12 +254,12 @@ impl Pki {
                 .next("give another CA, or omit --ca-cert and --ca-key to generate a new one")
                 .into());
         }
-        // Who gets files between these two steps accepts both and is signed by the old one.
+        // Files copied between these two steps trust both CAs, and have a certificate signed by the old one.
         self.spread(&format!("{}{old}", with_newline(fresh.certificate())))?;
         self.install(fresh)
     }
 
-    /// Ends it: the old CA is accepted no longer. Refused while a certificate is of the old one.
+    /// Finishes replacing the CA, so the old one is no longer trusted. Fails while any certificate is signed by it.
     pub fn finish(&self) -> anyhow::Result<()> {
         if self.authorities()?.len() < 2 {
             return Err(Failure::new(Kind::Refused, "no CA is being replaced")
@@ -283,7 +283,7 @@ impl Pki {
         self.spread(&current)
     }
 
-    /// Writes which CAs are accepted, for the directory and for each holder of a certificate.
+    /// Writes the bundle of trusted CAs to the PKI directory and to the folder of each issued certificate.
     fn spread(&self, bundle: &str) -> anyhow::Result<()> {
         write(&self.dir.join(BUNDLE), 0o644, bundle)?;
         for entry in self.issued()? {
@@ -293,7 +293,7 @@ impl Pki {
     }
 
     fn install(&self, authority: &Authority) -> anyhow::Result<()> {
-        // The key first: a CA whose key is missing could not even be told from one that is whole.
+        // Write the key first: the certificate marks the CA as complete, so a missing key would go unnoticed.
         write(&self.dir.join("ca/current.key"), 0o600, &authority.key())?;
         write(&self.current_certificate(), 0o644, authority.certificate())
     }
@@ -324,13 +324,13 @@ impl Pki {
         files_in(&self.dir.join("issued").join(folder))
     }
 
-    /// Where the files of a certificate lie, there or not.
+    /// The paths of a certificate's files, whether or not they exist.
     pub fn files_of(dir: &Path, role: Role, name: &str) -> TlsFiles {
         files_in(&dir.join("issued").join(format!("{role}-{name}")))
     }
 }
 
-/// The three files of one folder, as every program names them.
+/// The paths of the certificate, key and CA bundle in a folder, under the names that all programs use.
 pub fn files_in(folder: &Path) -> TlsFiles {
     TlsFiles {
         certificate: folder.join(CERTIFICATE),
@@ -339,12 +339,11 @@ pub fn files_in(folder: &Path) -> TlsFiles {
     }
 }
 
-/// Days as a span of time.
 pub fn days(days: u32) -> Duration {
     Duration::from_secs(u64::from(days) * 86_400)
 }
 
-/// Seconds until then; negative if it has passed.
+/// Seconds until the certificate expires; negative if it has expired.
 pub fn remaining_s(leaf: &Leaf) -> i64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));

@@ -8,24 +8,24 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// How often the spinner turns: smooth, and nothing for the CPU.
+/// The spinner's redraw interval: smooth enough, at negligible CPU cost.
 const SPINNER_INTERVAL: Duration = Duration::from_millis(120);
 
-/// Between two figures where there is no terminal.
+/// The interval between progress lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// What is over sooner needs no words.
+/// No progress is shown for work that finishes within this time.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// One thing that takes time.
+/// The progress display of one long-running operation.
 pub struct Progress {
     bar: Option<ProgressBar>,
     last: String,
-    /// Nothing is said before.
+    /// Nothing is printed before this time.
     speaks_at: Instant,
 }
 
 impl Progress {
-    /// Starts with a text.
+    /// Starts the display, and shows `text` immediately.
     pub fn start(text: &str) -> Self {
         let mut progress = Self {
             bar: None,
@@ -36,7 +36,7 @@ impl Progress {
         progress
     }
 
-    /// Starts what is often over at once: nothing is said in the first second.
+    /// Starts a display that prints nothing in the first second, for work that usually finishes quickly.
     pub fn quietly() -> Self {
         Self {
             bar: None,
@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    /// Waits for work, and says `text` once that takes a while.
+    /// Awaits `work`, and shows `text` if it takes longer than `QUIET`.
     pub async fn during<T>(text: &str, work: impl Future<Output = T>) -> T {
         let mut work = Box::pin(work);
         if let Ok(outcome) = tokio::time::timeout(QUIET, &mut work).await {
@@ -55,7 +55,7 @@ impl Progress {
         work.await
     }
 
-    /// Says how far it is.
+    /// Updates the progress text.
     pub fn step(&mut self, text: &str) {
         if self.last == text || Instant::now() < self.speaks_at {
             return;
@@ -70,7 +70,7 @@ impl Progress {
         }
     }
 
-    /// Says a figure that changes all the time: a log gets a line of it now and then.
+    /// Like `step`, but rate-limited, for a counter that changes constantly. A log gets only an occasional line.
     pub fn count(&mut self, text: &str) {
         if Instant::now() >= self.speaks_at {
             self.step(text);
@@ -83,7 +83,7 @@ impl Progress {
         }
     }
 
-    /// The last words; they stay on the terminal.
+    /// Ends the display with a final message, which stays on the terminal.
     pub fn finish(self, text: &str) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
@@ -91,7 +91,7 @@ impl Progress {
         crate::output::note(text);
     }
 
-    /// Ends, and leaves the last text on the terminal. A log already has it.
+    /// Ends the display, and leaves the last text on the terminal. Without a terminal, it has been printed already.
     pub fn keep(self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

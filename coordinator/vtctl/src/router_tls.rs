@@ -1,4 +1,4 @@
-//! TLS from vtctl to routers: which protection is tried, and what the operator is told about a weaker one.
+//! TLS from vtctl to routers: which level of security is tried, and the warning when a weaker one is used.
 //!
 //! A router is verified during the TLS handshake, and so before the user's name or password is sent.
 
@@ -19,18 +19,18 @@ use crate::{
 /// Whether each router that this process has reached was verified.
 static REACHED: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
 
-/// How routers are reached. The CAs are the text of a PEM file.
+/// The TLS mode for connections to routers. The CAs are the contents of a PEM file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RouterTls {
     #[default]
     Off,
     Encrypt,
-    /// The best protection that the router allows.
+    /// Uses the strongest TLS mode that works with the router.
     Auto(Option<Vec<u8>>),
     Verify(Vec<u8>),
 }
 
-/// Why a connection did not get the protection that was tried.
+/// Why a connection could not use the TLS mode that was tried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     NoTls,
@@ -39,7 +39,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// None: the error has nothing to do with TLS.
+    /// Classifies a connection error. Returns `None` if it is unrelated to TLS.
     pub fn of(error: &Error) -> Option<Self> {
         match error {
             Error::Driver(DriverError::NoClientSslFlagFromServer) => Some(Self::NoTls),
@@ -54,7 +54,7 @@ impl Obstacle {
         }
     }
 
-    /// The error of a command that may not go on with less.
+    /// The error for a command that may not fall back to a weaker TLS mode.
     pub fn refusal(&self, address: &str) -> Failure {
         let message = format!(
             "the router at {address} {}; no password was sent",
@@ -80,7 +80,7 @@ impl Obstacle {
         }
     }
 
-    /// Nobody can listen on loopback, so there only a wrong certificate is worth a warning.
+    /// The warning about a weaker TLS mode. Loopback cannot be intercepted, so there only a bad certificate causes one.
     fn warning(&self, host: &str, port: u16, is_encrypted: bool) -> Option<String> {
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
@@ -127,7 +127,8 @@ impl RouterTls {
     }
 }
 
-/// A router that was verified once must stay so for the rest of the command, which may reconnect for hours.
+/// Connects with the strongest TLS mode that works. A router that was verified once must be verified on every
+/// reconnect, because a command may run for hours.
 async fn best_possible(options: &Opts, ca: Option<&[u8]>) -> Result<Conn, Error> {
     let (host, port) = (options.ip_or_hostname(), options.tcp_port());
     let address = format!("{host}:{port}");

@@ -137,7 +137,7 @@ async fn ask(login: Login, router: &str, sql: &str, limit: Duration) -> anyhow::
     let rows = tokio::time::timeout(limit, connection.query(sql))
         .await
         .map_err(|_| anyhow::anyhow!("timed out after {} s", limit.as_secs_f32()))??;
-    // The answer is here: a router that hangs on goodbye is no failure.
+    // The result has arrived, so a router that hangs on disconnect is not an error.
     let _ = tokio::time::timeout(CONNECT_TIMEOUT, connection.disconnect()).await;
     Ok(rows)
 }

@@ -3,12 +3,12 @@
 
 use vt_proto::text::BYTE_ORDER_MARK;
 
-/// A text that cannot be cut.
+/// The error for a text that ends inside a string, quoted name or comment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfinished {
-    /// What is not closed.
+    /// The kind of token that is not closed, such as "a string".
     pub what: &'static str,
-    /// The line on which it begins, from 1.
+    /// The line on which the unclosed token begins, counted from 1.
     pub line: usize,
 }
 
@@ -26,7 +26,7 @@ impl std::fmt::Display for Unfinished {
 pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {
     let mut splitter = Splitter::new(";");
     let mut statements = Vec::new();
-    // A comment would swallow all of a file whose lines end with CR alone.
+    // If lines end with CR alone, split on CR. Otherwise a line comment would extend to the end of the file.
     let line_end = if text.contains('\n') { '\n' } else { '\r' };
     for line in text.split_inclusive(line_end) {
         splitter.push(line.as_bytes(), &mut statements);
@@ -40,21 +40,21 @@ pub fn split(text: &str) -> Result<Vec<String>, Unfinished> {
 #[derive(Debug, Default)]
 pub struct Statement {
     pub sql: Vec<u8>,
-    /// Where it begins, from 1.
+    /// The line on which the statement begins, counted from 1.
     pub line: usize,
 }
 
-/// Takes a text line by line, and holds no more of it than one statement.
+/// Splits text into statements line by line, buffering at most one statement.
 pub struct Splitter {
     delimiter: Vec<u8>,
     /// Whether a backslash in a string escapes the next byte.
     pub escapes: bool,
     line: usize,
-    /// Empty while there were only comments and white space.
+    /// The statement being read. It stays empty while only comments and white space have been seen.
     current: Statement,
-    /// The quote, or `*` for a comment, that is open, and its line.
+    /// The quote that is still open, or `*` for an open comment, and the line on which it began.
     open: Option<(u8, usize)>,
-    /// The line of the `/*!` that is open: its text is code.
+    /// The line on which an open `/*!` comment began. Its contents are treated as SQL.
     versioned: Option<usize>,
 }
 
@@ -70,12 +70,12 @@ impl Splitter {
         }
     }
 
-    /// The bytes of the statement that has not ended yet.
+    /// The number of buffered bytes of the unfinished statement.
     pub fn held(&self) -> usize {
         self.current.sql.len()
     }
 
-    /// Takes one line with its end, and adds the statements that end in it.
+    /// Processes one line, including its line ending, and appends the statements that end in it.
     pub fn push(&mut self, mut rest: &[u8], statements: &mut Vec<Statement>) {
         self.line += 1;
         if self.held() == 0 {
@@ -111,7 +111,7 @@ impl Splitter {
         }
     }
 
-    /// The last statement, where no delimiter ends it.
+    /// Ends the input, and returns the last statement if no delimiter followed it.
     pub fn finish(mut self) -> Result<Option<Statement>, Unfinished> {
         let (what, line) = match (self.open, self.versioned) {
             (Some((b'*', line)), _) | (None, Some(line)) => ("a comment", line),
@@ -122,7 +122,7 @@ impl Splitter {
         Err(Unfinished { what, line })
     }
 
-    /// The length of the next piece, and whether a server would run it.
+    /// Scans outside strings and comments. Returns the length of the next piece, and whether a server would execute it.
     fn outside(&mut self, rest: &[u8]) -> (usize, bool) {
         match rest {
             [b'#', ..] | [b'-', b'-'] | [b'-', b'-', ..=b' ', ..] => (rest.len(), false),
@@ -156,7 +156,8 @@ impl Splitter {
         }
     }
 
-    /// The bytes up to and with the closing mark. A doubled quote needs no care: it ends one string and begins the next.
+    /// Scans inside a string or comment, and returns the length up to and including the closing `mark`. A doubled quote
+    /// simply ends one string and begins the next.
     fn inside(&mut self, mark: u8, rest: &[u8]) -> usize {
         let escapes = self.escapes && matches!(mark, b'\'' | b'"');
         let next = |at: usize| Some(at + memchr::memchr2(mark, b'\\', rest.get(at..)?)?);
@@ -180,7 +181,7 @@ impl Splitter {
     }
 }
 
-/// The word after `DELIMITER`.
+/// The new delimiter, if the line is a `DELIMITER` command.
 fn delimiter_command(line: &[u8]) -> Option<&[u8]> {
     let (word, after) = line.split_at_checked("delimiter".len())?;
     let is_command =
@@ -193,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_are_cut() {
+    fn text_is_split_into_statements_at_delimiters() {
         let cases: [(&str, &[&str]); 20] = [
             ("-- x\ra;\rb", &["a", "b"]),
             ("\u{feff}a;\r\nb", &["a", "b"]),
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_closed_is_named_with_its_line() {
+    fn an_unclosed_string_name_or_comment_is_reported_with_its_line() {
         for (text, what, line) in [
             ("a;\n'b", "a string", 2),
             ("`b;", "a quoted name", 1),

@@ -35,7 +35,7 @@ const SYNONYMS: [(&str, &str); 20] = [
     ("end-downtime end-maintenance", "host undrain HOST"),
 ];
 
-/// The words behind `vtctl` for a command of another system.
+/// The vtctl arguments that are equivalent to another system's command.
 pub fn here(word: &str) -> Option<&'static str> {
     let found = SYNONYMS
         .iter()
@@ -51,7 +51,7 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn every_answer_is_a_command() {
+    fn every_synonym_maps_to_a_valid_vtctl_command() {
         for (_, ours) in SYNONYMS {
             Cli::try_parse_from(format!("vtctl {ours}").split(' ')).unwrap();
         }

@@ -26,23 +26,23 @@ use vt_proto::gtid::GtidSource;
 
 use crate::views::tail::{Change, Row, Transaction, Update};
 
-/// A larger event, or a larger transaction that was compressed, is for mysqlbinlog on the host.
+/// The size limit for an event or a decompressed transaction. Larger ones must be read with mysqlbinlog on the host.
 pub const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// How much is wanted.
+/// The maximum numbers of transactions and rows to read.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub transactions: usize,
     pub rows: usize,
 }
 
-/// What was read so far.
+/// Decodes binary log events incrementally, and collects their transactions.
 pub struct TailReader {
     limits: Limits,
     stream: EventStreamReader,
     begun: bool,
     full: bool,
-    /// Of the newest transaction: how long it is by its own words, and how much of it was read.
+    /// The newest transaction's length according to its GTID event, and the number of its bytes read so far.
     length: (u64, u64),
     rows: usize,
     pub rows_left_out: u64,
@@ -50,7 +50,6 @@ pub struct TailReader {
 }
 
 impl TailReader {
-    /// Nothing yet.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -64,17 +63,17 @@ impl TailReader {
         }
     }
 
-    /// More transactions are not wanted.
+    /// Whether the limit on transactions has been reached.
     pub fn is_full(&self) -> bool {
         self.full
     }
 
-    /// Whether the newest transaction is here to its end.
+    /// Whether the newest transaction has been read completely.
     pub fn ends_whole(&self) -> bool {
         self.length.0 == self.length.1
     }
 
-    /// Takes the whole events at the beginning of `bytes` and says how long they are together.
+    /// Decodes the complete events at the start of `bytes`, and returns the number of bytes consumed.
     pub fn read(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let mut used = 0;
         if !self.begun {
@@ -225,7 +224,7 @@ impl TailReader {
     }
 }
 
-/// The first event, if all of it is there: the library takes it for granted.
+/// The first event, if it is complete. `mysql_common` assumes that events are complete.
 fn next(bytes: &[u8]) -> io::Result<Option<&[u8]>> {
     if bytes.len() < BinlogEventHeader::LEN {
         return Ok(None);
@@ -277,7 +276,7 @@ fn utc(microseconds: i64) -> Option<String> {
     Some(time.to_rfc3339_opts(SecondsFormat::Micros, true))
 }
 
-/// The frame around rows is none of what was changed.
+/// Converts a query event to a change. BEGIN and COMMIT are skipped, because they change nothing.
 fn statement(query: &QueryEvent<'_>) -> Option<Change> {
     let sql = query.query().into_owned();
     (sql != "BEGIN" && sql != "COMMIT").then(|| Change::Statement {
@@ -286,7 +285,7 @@ fn statement(query: &QueryEvent<'_>) -> Option<Change> {
     })
 }
 
-/// Without names the columns are numbered from one, as mysqlbinlog does; the library begins at zero.
+/// Converts a row. Unnamed columns are numbered from 1, as in mysqlbinlog; `mysql_common` numbers them from 0.
 fn row(row: BinlogRow) -> io::Result<Row> {
     let columns = row.columns();
     let values = columns.iter().zip(row.unwrap()).enumerate();
@@ -364,7 +363,8 @@ fn fraction(microseconds: u32) -> String {
     }
 }
 
-/// Timestamps come as seconds; of texts and bytes the log does not say which they are.
+/// Converts a value to JSON. Timestamps are logged as seconds. The log does not distinguish text from binary data, so
+/// unprintable values become hex.
 fn text_or_hex(bytes: Vec<u8>, of: ColumnType) -> Json {
     let bits = [ColumnType::MYSQL_TYPE_BIT, ColumnType::MYSQL_TYPE_SET];
     let is_readable = |text: &str| {

@@ -11,13 +11,13 @@ use crate::views::{backup, endpoint, tablet::kind_text, unless_empty};
 
 pub mod check;
 
-/// What the first line of a document says.
+/// The value of `format`, the first line of a topology document.
 pub const FORMAT: &str = "vitrail-topology-1";
-/// The same where it has records of backups, or holds.
+/// The format of a document that has backup records or failover holds.
 pub const FORMAT_WITH_BACKUPS: &str = "vitrail-topology-2";
-/// The same where it has workflows.
+/// The format of a document that has workflows.
 pub const FORMAT_WITH_WORKFLOWS: &str = "vitrail-topology-3";
-/// The same where it has revocations, or rights on tables.
+/// The format of a document that has revocations or table-level rights.
 pub const FORMAT_WITH_REVOCATIONS: &str = "vitrail-topology-4";
 
 /// All records of a cluster at one revision.
@@ -41,7 +41,7 @@ pub struct Topology {
     pub schema_changes: BTreeMap<u64, SchemaChange>,
     #[serde(default)]
     pub coordinators: BTreeMap<u64, Coordinator>,
-    /// By the alias of the tablet.
+    /// The drains, keyed by tablet alias.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<String, Drain>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -58,14 +58,14 @@ pub struct Topology {
     pub holds: Vec<Hold>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub workflows: Vec<crate::views::workflow::Record>,
-    /// The old servers that replica sets follow, as host:port.
+    /// The external MySQL servers that replica sets replicate from, as host:port.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub follows: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revocations: Vec<Revocation>,
 }
 
-/// Without a password: coordinators give none away.
+/// A user. There is no password, because the coordinators never export one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
@@ -77,7 +77,7 @@ pub struct User {
     pub connections_max: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statements_per_second_max: Option<u32>,
-    /// `any`, or the subject of the client certificate that it must show.
+    /// The subject of the client certificate that the user must present, or `any`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
 }
@@ -99,7 +99,7 @@ pub struct Cell {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Keyspace {
-    /// None while only its shards or tables were seen.
+    /// `None` while only the keyspace's shard or table records have been seen.
     #[serde(default)]
     pub revision: Option<u64>,
     #[serde(default)]
@@ -125,7 +125,7 @@ pub struct Shard {
 pub struct VschemaTable {
     #[serde(default)]
     pub revision: u64,
-    /// JSON, as it was given.
+    /// The table's specification, as the JSON text that was submitted.
     pub spec: String,
 }
 
@@ -138,20 +138,20 @@ pub struct ReplicaSet {
     pub phase: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
-    /// Who is to take over; of a switchover.
+    /// During a switchover, the tablet that is to become primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub candidate: Option<String>,
-    /// Who was primary, and why it is no more; of a failover.
+    /// During a failover, the previous primary. `reason` says why it is being replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Acknowledgements behind each write.
+    /// The number of semi-sync acknowledgements that each write needs.
     pub acks: u32,
     /// Only tablets outside the primary's cell acknowledge.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cross_cell: bool,
-    /// More acknowledgements, which are asked for and not there yet.
+    /// A higher number of acknowledgements that has been requested but is not in effect yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raising: Option<u32>,
     #[serde(default)]
@@ -160,13 +160,13 @@ pub struct ReplicaSet {
     pub start_gtid: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_after: Option<u64>,
-    /// The lost acker that is being taken out.
+    /// The lost acker that is being removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leaving: Option<String>,
-    /// Whom the primary refuses until they have stopped.
+    /// Tablets whose connections the primary refuses until they have stopped replicating.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked_out: Vec<String>,
-    /// How many ackers were deleted although they may have acknowledged.
+    /// How many ackers were deleted although they may have acknowledged writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<u32>,
     /// The uuid of the server that writes in the epoch.
@@ -183,7 +183,7 @@ pub struct Tablet {
     pub revision: u64,
     pub kind: String,
     pub replica_set: String,
-    /// host:port.
+    /// The address of the tablet's mysqld, as host:port.
     pub mysql: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub router: Option<String>,
@@ -215,7 +215,7 @@ pub struct Coordinator {
 }
 
 impl Topology {
-    /// The document of these records.
+    /// Builds the document from the coordinators' records.
     pub fn of(answer: wire::ReadRecordsResponse) -> Self {
         let mut topology = Self {
             format: FORMAT.to_owned(),

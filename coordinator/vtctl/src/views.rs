@@ -24,12 +24,12 @@ pub mod workflow;
 
 use vt_proto::wire;
 
-/// `host:port`, if there is one.
+/// Formats an optional endpoint as `host:port`.
 pub fn endpoint(endpoint: Option<wire::Endpoint>) -> Option<String> {
     endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
 }
 
-/// A text that the wire spells as empty when there is none.
+/// Converts an empty string, which the API uses for a missing value, to `None`.
 pub fn unless_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }

@@ -13,7 +13,7 @@ use clap::Parser as _;
 use self::arguments::{Command, VitessCli};
 use crate::{cli::Cli, commands, global::Global};
 
-/// The names of the commands, as the example spells them.
+/// The names of the supported commands, spelled as in Vitess' local example.
 const NAMES: [&str; 16] = [
     "CreateKeyspace",
     "GetKeyspace",
@@ -35,11 +35,11 @@ const NAMES: [&str; 16] = [
 
 pub struct Invocation {
     command: Command,
-    /// The global options, in vtctl's words.
+    /// The global options, translated to vtctl's options.
     options: Vec<OsString>,
 }
 
-/// The first word behind the global options, each of which has a value.
+/// The first argument after the global options. Each global option takes a value.
 pub fn command_word(words: &[OsString]) -> Option<&OsString> {
     let mut rest = words.iter().skip(1);
     loop {
@@ -52,7 +52,7 @@ pub fn command_word(words: &[OsString]) -> Option<&OsString> {
     }
 }
 
-/// None for a command of vtctl itself. A mistake on the command line ends the program, as it does there.
+/// Parses a `vtctldclient` command line. Returns `None` for vtctl's own commands. A usage error exits the program.
 pub fn parse(words: &[OsString]) -> Option<Invocation> {
     let is_called_so = words
         .first()

@@ -10,18 +10,18 @@ const UNITS: [(char, u64); 4] = [
     ('s', 1_000),
 ];
 
-/// How a date is written, with `TIME` in place of the time of day.
+/// The accepted date formats, with `TIME` in place of the time of day.
 const DATES: [&str; 6] = [
     "%Y-%m-%d TIME",
     "%Y-%m-%dTTIME",
     "%Y/%m/%d TIME",
-    // Web servers' logs, `date`, and `date` in British locales.
+    // The formats of web server logs, of `date`, and of `date` in British locales.
     "%d/%b/%Y:TIME",
     "%a %b %d TIME %Y",
     "%a %d %b TIME %Y",
 ];
 
-/// Milliseconds of `90s`, `7d`, `1h30m` or `2 hours 5 minutes`.
+/// Parses a period such as `90s`, `7d`, `1h30m` or `2 hours 5 minutes` into milliseconds.
 pub fn period(text: &str) -> Result<u64, String> {
     sum_of_parts(text)
         .ok_or_else(|| "write a number and a unit, as in 90s, 15m, 6h or 7d".to_owned())
@@ -57,15 +57,15 @@ pub fn period_text(ms: u64) -> String {
     format!("{}{unit}", ms / size)
 }
 
-/// Milliseconds since midnight of `03:00`.
+/// Parses a time such as `03:00` into milliseconds since midnight.
 pub fn time_of_day(text: &str) -> Result<u64, String> {
     let time = NaiveTime::parse_from_str(text, "%H:%M")
         .map_err(|_| "write hours and minutes in UTC, as in 03:00")?;
     Ok(u64::from(time.num_seconds_from_midnight()) * 1_000)
 }
 
-/// Unix microseconds of `2026-01-31T14:30:00+01:00`, `2026-01-31 13:30:00`, `@1769866200` or `15m ago`. What has more than one
-/// meaning is refused: a date alone, `01/02/2026`, or a zone like `CST` without its offset.
+/// Parses `2026-01-31T14:30:00+01:00`, `2026-01-31 13:30:00`, `@1769866200` or `15m ago` into Unix microseconds.
+/// Ambiguous input is refused: a date alone, `01/02/2026`, or a zone like `CST` without its offset.
 pub fn moment_us(text: &str, now: DateTime<Utc>) -> Option<u64> {
     let text = text.trim();
     if let Some(ago) = text.strip_suffix(" ago") {
@@ -77,7 +77,7 @@ pub fn moment_us(text: &str, now: DateTime<Utc>) -> Option<u64> {
         return seconds.parse::<u64>().ok()?.checked_mul(1_000_000);
     }
     let time = match DateTime::parse_from_rfc2822(text) {
-        // This format knows American zones by names that other countries use too.
+        // This format reads zone names as American ones, although other countries use the same names.
         Ok(time) if text.contains(['+', '-']) || text.ends_with("GMT") => time.naive_utc(),
         _ => in_utc(text)?,
     };
@@ -88,7 +88,7 @@ fn in_utc(text: &str) -> Option<NaiveDateTime> {
     // `date -Ins` and Java's logs put a comma before the fraction.
     let text = text.to_uppercase().replace(',', ".");
     let bare = text.replace(" UTC", "").replace(" GMT", "");
-    // Go writes the zone's name behind its offset.
+    // Go writes the zone's name after its offset.
     let unnamed = match text.rsplit_once(' ') {
         Some((front, zone)) if zone.len() > 2 && zone.chars().all(char::is_alphabetic) => front,
         _ => text.as_str(),
@@ -107,12 +107,12 @@ fn in_utc(text: &str) -> Option<NaiveDateTime> {
     None
 }
 
-/// RFC 3339, to the second.
+/// Formats a time as RFC 3339, in whole seconds.
 pub fn text(unix_ms: u64) -> String {
     exact_text((unix_ms / 1_000).saturating_mul(1_000_000))
 }
 
-/// RFC 3339, with the fraction.
+/// Formats a time as RFC 3339, with fractional seconds.
 pub fn exact_text(unix_us: u64) -> String {
     let time = i64::try_from(unix_us)
         .ok()
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_moment_is_written_in_many_ways() {
+    fn different_time_formats_parse_to_the_same_instant() {
         let now = "2026-01-31T13:45:00Z".parse().unwrap();
         for written in [
             "2026-01-31T14:30:00+01:00",

@@ -20,20 +20,20 @@ use tokio::task::JoinSet;
 
 use crate::local::login::Login;
 
-/// No statement may take longer: above the router's own bound for holding statements, so that its error is seen.
+/// The statement timeout. It exceeds the time for which a router holds statements, so that the router's error is seen.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(20);
 /// Pause before connecting again, so that a dead router is not hammered.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// After each write of writers that leave time to others.
+/// The pause after each write, once the writers have been slowed down.
 const SLOW_PAUSE: Duration = Duration::from_millis(50);
-/// Between two looks at the ledger.
+/// The interval between checks of the `Ledger`.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// MySQL's number for a table that is not there.
+/// MySQL's error code for a missing table.
 const NO_SUCH_TABLE: u16 = 1146;
-/// Errors that are kept word for word.
+/// The maximum number of error messages that are kept.
 const ERRORS_KEPT_MAX: usize = 20;
 
-/// What the writers have seen so far.
+/// The outcomes of all write attempts so far.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     pub acknowledged: BTreeSet<u64>,
@@ -41,13 +41,13 @@ pub struct Ledger {
     pub unknown: BTreeSet<u64>,
     /// Attempts that were refused with an error.
     pub refused: u64,
-    /// Those of them that reached a server.
+    /// The ids of the refused attempts that reached a server.
     pub refused_ids: BTreeSet<u64>,
     /// When each acknowledged attempt began and ended.
     pub times: BTreeMap<u64, (Instant, Instant)>,
     /// The longest time between two successful writes of all writers together.
     pub longest_gap: Duration,
-    /// When that was over.
+    /// When the longest gap ended.
     gap_end: Option<SystemTime>,
     pub errors: Vec<String>,
     last_success: Option<Instant>,
@@ -106,7 +106,7 @@ enum WriteResult {
     Unknown(String),
 }
 
-/// What writers are told while they are at work.
+/// Flags that control the running writers.
 #[derive(Default)]
 struct Reins {
     stop: AtomicBool,
@@ -114,7 +114,7 @@ struct Reins {
     is_slow: AtomicBool,
 }
 
-/// Writers at work.
+/// A group of running test writers.
 pub struct Writers {
     reins: Arc<Reins>,
     ledger: Arc<Mutex<Ledger>>,
@@ -135,7 +135,7 @@ impl Writers {
             .context("cannot create the table acknowledged_write")?;
         let newest = "SELECT COALESCE(MAX(id), 0) FROM acknowledged_write";
         let newest: Option<u64> = match connection.query_first(newest).await {
-            // A sharded keyspace has to be told by what its rows are spread.
+            // In a sharded keyspace, the table first needs a vindex in the vschema.
             Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => {
                 let spread = "ALTER VSCHEMA ON acknowledged_write ADD VINDEX hash(id) USING hash";
                 let told = connection.query_drop(spread).await;
@@ -163,7 +163,7 @@ impl Writers {
         Ok(writers)
     }
 
-    /// The same with an empty table: what an earlier run wrote was looked for, and is gone.
+    /// Like `start`, but drops the table first. The rows of an earlier run have been checked already.
     pub async fn start_anew(
         logins: &[Login],
         keyspace: &str,
@@ -182,7 +182,7 @@ impl Writers {
         Self::start(logins, keyspace, per_login).await
     }
 
-    /// What has been seen until now.
+    /// A copy of the outcomes recorded so far.
     pub fn so_far(&self) -> Ledger {
         lock(&self.ledger).clone()
     }
@@ -192,7 +192,7 @@ impl Writers {
         lock(&self.ledger).acknowledged.len()
     }
 
-    /// Whether so many more are acknowledged within the limit.
+    /// Waits up to `limit` for `more` further writes to be acknowledged, and returns whether they were.
     pub async fn go_on(&self, more: usize, limit: Duration) -> bool {
         let wanted = self.count() + more;
         let deadline = Instant::now() + limit;
@@ -205,20 +205,20 @@ impl Writers {
         true
     }
 
-    /// The longest time between two successful writes until now, and the time since the last one where that is longer.
+    /// The longest time without a successful write so far, including the time since the last one.
     pub fn longest_gap(&self) -> Duration {
         let ledger = lock(&self.ledger);
         ledger.longest_gap.max(ledger.open_gap())
     }
 
-    /// When the longest gap was over, if it is.
+    /// When the longest gap between successful writes ended; `None` if it is still going on.
     pub fn gap_end(&self) -> Option<SystemTime> {
         let ledger = lock(&self.ledger);
         let is_over = ledger.open_gap() <= ledger.longest_gap;
         ledger.gap_end.filter(|_| is_over)
     }
 
-    /// Forgets the gaps until now.
+    /// Resets the measurement of gaps between successful writes.
     pub fn forget_gaps(&self) {
         let mut ledger = lock(&self.ledger);
         ledger.longest_gap = Duration::ZERO;
@@ -226,12 +226,12 @@ impl Writers {
         ledger.last_success = Some(Instant::now());
     }
 
-    /// Lets them leave time to others from now on.
+    /// Makes the writers pause after each write from now on, to reduce their load.
     pub fn slow_down(&self) {
         self.reins.is_slow.store(true, Ordering::Relaxed);
     }
 
-    /// Lets every writer end its attempt and returns what all have seen.
+    /// Stops the writers after their current attempts, and returns all outcomes.
     pub async fn finish(mut self) -> Ledger {
         self.reins.stop.store(true, Ordering::Relaxed);
         while self.tasks.join_next().await.is_some() {}
@@ -279,7 +279,7 @@ async fn write_until_stopped(
 }
 
 async fn write_once(connection: &mut Conn, id: u64) -> WriteResult {
-    // Which server this is stays in the row.
+    // The row records the id of the server that wrote it.
     let insert = format!("INSERT INTO acknowledged_write (id, payload) VALUES ({id}, @@server_id)");
     match tokio::time::timeout(STATEMENT_TIME_MAX, connection.query_drop(insert)).await {
         Ok(Ok(())) => WriteResult::Acknowledged,

@@ -27,7 +27,7 @@ pub fn register(registry: &mut Registry) {
     }));
 }
 
-/// The first word after `name` on the line that begins with it, as files in `/proc` have them.
+/// Parses the number after `name` on the line that begins with `name`, as in the files of `/proc`.
 pub fn number_after(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()
@@ -55,7 +55,7 @@ struct Process {
     started_s: f64,
 }
 
-/// The program's name stands in parentheses, and may contain spaces.
+/// Reads the CPU time from `/proc/self/stat`. The program name is in parentheses, and may contain spaces.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<f64>().ok();

@@ -12,7 +12,7 @@ use crate::{
     wire,
 };
 
-/// One each millisecond for 8,900 years.
+/// The highest valid epoch. At one epoch per millisecond, it would take 8,900 years to reach.
 const EPOCH_MAX: u64 = 1 << 48;
 
 messages! {
@@ -51,7 +51,7 @@ unchanged!(
 nested!(MysqldState, wire::MysqldState);
 nested!(Goal, wire::desired::Goal);
 
-/// Coordinators go on above what was promised: a damaged number must not bring a replica set to the end of all epochs.
+/// Validates a promised epoch. Coordinators choose new epochs above it, so a corrupt value could use up all epochs.
 fn promise(field: &str, epoch: u64) -> Result<Epoch, ConvertError> {
     if epoch > EPOCH_MAX {
         let reason = format!("{epoch} exceeds the maximum epoch, {EPOCH_MAX}");
@@ -60,12 +60,12 @@ fn promise(field: &str, epoch: u64) -> Result<Epoch, ConvertError> {
     Ok(Epoch(epoch))
 }
 
-/// Tasks that only a newer version understands are left out: a failover needs the rest of the message.
+/// Converts tasks, or drops them if only a newer version understands them. A failover needs the rest of the message.
 fn understood<W, D: Field<W>>(field: &str, tasks: Option<W>) -> Result<Option<D>, ConvertError> {
     Ok(tasks.and_then(|it| D::from_wire(field, it).ok()))
 }
 
-/// Names that may stand in a statement as they are.
+/// Validates replication account names, so that they are safe to put into SQL without escaping.
 fn accounts(field: &str, names: Vec<String>) -> Result<Vec<String>, ConvertError> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || it == '_' || it == '-';
     let is_account =
@@ -90,7 +90,7 @@ impl Field<i32> for WriteCause {
     }
 
     fn from_wire(_: &str, cause: i32) -> Result<Self, ConvertError> {
-        // A cause that a later agent may know is unknown here.
+        // A cause that only a newer agent knows becomes `Unknown`.
         Ok(
             match wire::WriteCause::try_from(cause).unwrap_or_default() {
                 wire::WriteCause::Unspecified => Self::Unknown,

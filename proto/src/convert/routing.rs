@@ -21,7 +21,7 @@ use crate::{
     wire::{self, routing_update::Update},
 };
 
-/// Why routing news cannot be taken over.
+/// Why a routing update cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateError {
     #[error("the message cannot be read: {0}")]
@@ -34,7 +34,7 @@ pub enum UpdateError {
     LeadsOnFromElsewhere(#[from] DeltaError),
 }
 
-/// What a message of news says, for somebody who knows this much.
+/// Decodes a routing update. A delta is applied to `known`, the receiver's current snapshot.
 pub fn read_update(
     message: wire::RoutingUpdate,
     known: Option<&RoutingSnapshot>,
@@ -142,7 +142,7 @@ fn into_messages<T: Clone, W: From<T>>(routes: Vec<Arc<T>>) -> Vec<W> {
         .collect()
 }
 
-/// Routes are looked up by halving, so they must come in order.
+/// Converts a list of routes. They must be sorted by name, because lookups use binary search.
 fn routes<W, T, N>(
     field: &str,
     messages: Vec<W>,
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_survive_the_wire() {
+    fn snapshots_round_trip_through_protobuf() {
         for given in [snapshot(), RoutingSnapshot::default()] {
             let wire = wire::RoutingSnapshot::from(&given);
             assert_eq!(RoutingSnapshot::try_from(wire).unwrap(), given);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn deltas_survive_the_wire() {
+    fn deltas_round_trip_through_protobuf() {
         let (old, new) = (RoutingSnapshot::default(), snapshot());
         for (from, to) in [(&old, &new), (&new, &old)] {
             let given = RoutingDelta::between(from, to);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_their_field() {
+    fn an_invalid_snapshot_gives_an_error_that_names_the_field() {
         type Break = fn(&mut wire::RoutingSnapshot);
         let cases: [(&str, Break); 9] = [
             ("users[0].name", |s| s.users[0].name.clear()),

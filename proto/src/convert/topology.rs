@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_name_their_field() {
+    fn an_invalid_replica_set_gives_an_error_that_names_the_field() {
         let good: wire::ReplicaSet = replica_set().into();
         type Spoil = fn(&mut wire::ReplicaSet);
         let cases: &[(&str, Spoil)] = &[

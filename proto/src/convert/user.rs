@@ -36,7 +36,7 @@ impl TryFrom<wire::Grant> for (GrantScope, Rights) {
     }
 }
 
-/// Rights by place, each place once and with some right.
+/// Converts grants to a map of rights by place. Each place must appear only once, and have at least one right.
 pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<GrantScope, Rights>, ConvertError> {
     let mut grants = BTreeMap::new();
     for (index, grant) in messages.into_iter().enumerate() {
@@ -53,7 +53,7 @@ pub fn grants(messages: Vec<wire::Grant>) -> Result<BTreeMap<GrantScope, Rights>
     Ok(grants)
 }
 
-/// Both hashes of a password; the error says nothing of them.
+/// Converts the two hashes of a password. An error never includes their contents.
 pub fn password_hashes(native: &[u8], sha2: &[u8]) -> Result<PasswordHashes, ConvertError> {
     let native = native.try_into();
     let native = native.map_err(|_| ConvertError::new("native_hash", "it must have 20 bytes"))?;
@@ -100,7 +100,7 @@ impl TryFrom<wire::User> for User {
     }
 }
 
-/// By name only: what else is in them is secret.
+/// Implements `Debug` to print only the name, because the other fields of these messages are secret.
 macro_rules! shown_by_name {
     ($($message:ident)*) => {
         $(impl fmt::Debug for wire::$message {
@@ -135,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn users_survive_the_wire() {
+    fn users_round_trip_through_protobuf() {
         let wire = wire::User::from(user());
         assert_eq!((wire.grants.len(), wire.table_grants.len()), (2, 1));
         assert_eq!(User::try_from(wire).unwrap(), user());
     }
 
     #[test]
-    fn mistakes_name_their_field() {
+    fn an_invalid_user_gives_an_error_that_names_the_field() {
         type Break = fn(&mut wire::User);
         let cases: [(&str, Break); 7] = [
             ("name", |user| user.name.clear()),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_show_no_hash() {
+    fn debug_output_of_a_user_message_has_no_password_hash() {
         let shown = format!("{:?}", wire::User::from(user()));
         assert_eq!(shown, "User(\"app\")");
     }

@@ -14,28 +14,28 @@ pub struct RoutingDelta {
     pub cluster_id: String,
     pub from: RoutingVersion,
     pub to: RoutingVersion,
-    /// New and changed ones, in order of their names.
+    /// The new and changed users, sorted by name.
     pub keyspaces: Vec<Arc<KeyspaceRoute>>,
     pub removed_keyspaces: Vec<KeyspaceName>,
-    /// New and changed ones, in order of their names.
+    /// The new and changed users, sorted by name.
     pub replica_sets: Vec<Arc<ReplicaSetRoute>>,
     pub removed_replica_sets: Vec<ReplicaSetName>,
-    /// New and changed ones, in order of their names.
+    /// The new and changed users, sorted by name.
     pub users: Vec<Arc<User>>,
     pub removed_users: Vec<UserName>,
-    /// The whole list, if it has changed.
+    /// The complete list of revoked certificates, if it has changed.
     pub revoked: Option<Arc<[String]>>,
 }
 
-/// News for routers: the whole state, and what leads to it from the one before.
+/// An update for routers: the full snapshot, and its delta from the previous one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutingUpdate {
     pub snapshot: Arc<RoutingSnapshot>,
-    /// None where there was nothing before.
+    /// `None` if there is no previous snapshot.
     pub delta: Option<Arc<RoutingDelta>>,
 }
 
-/// Why a delta cannot be taken over; then the whole state is needed.
+/// Why a delta cannot be applied. The receiver then needs a full snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
     #[error("the routing delta is for cluster {theirs}, but the snapshot is for {ours}")]
@@ -48,7 +48,7 @@ pub enum DeltaError {
 }
 
 impl RoutingDelta {
-    /// What leads from one snapshot to another of the same cluster. What both share is not looked into.
+    /// Computes the delta between two snapshots of one cluster. Routes that they share are not compared.
     pub fn between(from: &RoutingSnapshot, to: &RoutingSnapshot) -> Self {
         let (keyspaces, removed_keyspaces) =
             differences(&from.keyspaces, &to.keyspaces, |route| &route.name);
@@ -69,7 +69,7 @@ impl RoutingDelta {
         }
     }
 
-    /// What leads from the start of the first to the end of the last of deltas that lead on from each other; None of none.
+    /// Merges consecutive deltas into one. Returns `None` if there are none.
     pub fn merged<'a>(deltas: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
         let mut deltas = deltas.into_iter();
         let first = deltas.next()?;
@@ -118,7 +118,7 @@ impl RoutingDelta {
 }
 
 impl RoutingSnapshot {
-    /// The snapshot that a delta leads to.
+    /// Applies a delta, and returns the new snapshot.
     pub fn apply(&self, delta: &RoutingDelta) -> Result<Self, DeltaError> {
         if self.cluster_id != delta.cluster_id {
             return Err(DeltaError::ForeignCluster {
@@ -155,7 +155,7 @@ impl RoutingSnapshot {
     }
 }
 
-/// Values that are there, and the names of those that are not.
+/// Splits the entries into the changed values and the names of the removed ones.
 fn parted<T, N: Clone>(all: BTreeMap<&N, Option<&Arc<T>>>) -> (Vec<Arc<T>>, Vec<N>) {
     let (mut changed, mut removed) = (Vec::new(), Vec::new());
     for (name, route) in all {
@@ -167,7 +167,7 @@ fn parted<T, N: Clone>(all: BTreeMap<&N, Option<&Arc<T>>>) -> (Vec<Arc<T>>, Vec<
     (changed, removed)
 }
 
-/// New and changed values, and the names of those that are gone.
+/// Compares two sorted lists. Returns the new and changed values, and the names of the removed ones.
 fn differences<T: Eq, N: Ord + Clone>(
     from: &[Arc<T>],
     to: &[Arc<T>],
@@ -188,7 +188,7 @@ fn differences<T: Eq, N: Ord + Clone>(
     (changed, removed)
 }
 
-/// The old values with the changed ones in their places and without the removed ones.
+/// Applies changes and removals to a sorted list.
 fn replaced<T, N: Ord>(
     old: &[Arc<T>],
     changed: &[Arc<T>],
@@ -198,7 +198,7 @@ fn replaced<T, N: Ord>(
     let position = |wanted: &N| old.binary_search_by(|route| name(route).cmp(wanted));
     let known = changed.iter().all(|route| position(name(route)).is_ok());
     if known && removed.is_empty() {
-        // By far the most deltas: the list is the same but for a few of its values.
+        // The common case: nothing is added or removed, so replace the changed values in place.
         let mut all = old.to_vec();
         for route in changed {
             if let Ok(index) = position(name(route)) {
@@ -288,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn applying_what_is_between_leads_there(
+        fn applying_the_delta_between_two_snapshots_gives_the_second(
             states in proptest::collection::vec(
                 proptest::collection::btree_map(0_u8..30, 0_u64..3, 0..20), 2..8)
         ) {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_version_of_the_right_cluster_is_led_on() {
+    fn a_delta_applies_only_to_its_own_cluster_and_base_version() {
         let one = snapshot(1, &BTreeMap::from([(1, 1)]));
         let two = snapshot(2, &BTreeMap::from([(1, 2)]));
         let delta = RoutingDelta::between(&one, &two);

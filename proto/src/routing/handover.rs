@@ -1,4 +1,4 @@
-//! What routers know of the past switches of moves.
+//! The past switches of shard moves, as routers receive them.
 
 use crate::{gtid::GtidSet, ids::ReplicaSetName};
 

@@ -15,15 +15,16 @@ use crate::{
     store::Store,
 };
 
-/// Two archivers may have written at once, with clocks that differ. Missing the furthest stream only stores something twice.
+/// How many of the newest streams are read. Two archivers with different clocks may have written at once. Missing the
+/// furthest stream only causes duplicates.
 pub(crate) const NEWEST_STREAMS: usize = 3;
 
-/// Where an archiver goes on.
+/// The position at which an archiver resumes.
 #[derive(Clone, Debug, Default)]
 pub struct ArchiveEnd {
-    /// `None`: the shelf is empty.
+    /// The archived GTID set, or `None` if the lineage has nothing in the store.
     pub position: Option<GtidSet>,
-    /// The last transactions before it, to be compared with the source's.
+    /// The last transactions before `position`, to be compared with the source's.
     pub recent: Vec<Transaction>,
 }
 
@@ -86,7 +87,7 @@ impl Store {
         Ok(stretches)
     }
 
-    /// What the shelf itself holds.
+    /// Reads the backups and archive of this lineage, without those inherited from its ancestors.
     pub(crate) async fn own_history(&self, shelf: &Shelf) -> Result<History> {
         let read = |stream: String| async move {
             let mut problems = Vec::new();
@@ -106,7 +107,7 @@ impl Store {
         self.history_of(shelf, stretches, backups, problems).await
     }
 
-    /// Like [`Self::own_history`], but its stretches do not name their segments. Returns the number of segments too.
+    /// Like [`Self::own_history`], but its `Stretch`es do not list their segments. Also returns the number of segments.
     pub(crate) async fn own_summary(&self, shelf: &Shelf) -> Result<(History, u64)> {
         let (mut stretches, mut problems, mut segments) = (Vec::new(), Vec::new(), 0);
         let backups = self.readable_backups(shelf, &mut problems).await?;
@@ -133,7 +134,7 @@ impl Store {
         Ok(history)
     }
 
-    /// The shelves that this one inherits from, its parent first, each with the transactions that it inherits at most.
+    /// This lineage's ancestors, parent first, each with the most transactions that this one can inherit from it.
     async fn ancestors(&self, shelf: &Shelf) -> Result<Vec<(Shelf, GtidSet)>> {
         let mut ancestors: Vec<(Shelf, GtidSet)> = Vec::new();
         let (mut child, mut seen) = (shelf.clone(), BTreeSet::from([shelf.clone()]));
@@ -148,7 +149,7 @@ impl Store {
         Ok(ancestors)
     }
 
-    /// With what the shelf has inherited.
+    /// Reads the backups and archive of this lineage, including those inherited from its ancestors.
     pub(crate) async fn history(&self, shelf: &Shelf) -> Result<History> {
         let mut history = Box::pin(self.own_history(shelf)).await?;
         for (ancestor, start) in self.ancestors(shelf).await? {
@@ -157,7 +158,7 @@ impl Store {
         Ok(history)
     }
 
-    /// Like [`Self::history`], but its stretches do not name their segments.
+    /// Like [`Self::history`], but its `Stretch`es do not list their segments.
     pub(crate) async fn summary(&self, shelf: &Shelf) -> Result<History> {
         let (mut history, _) = Box::pin(self.own_summary(shelf)).await?;
         for (ancestor, start) in self.ancestors(shelf).await? {
@@ -170,8 +171,8 @@ impl Store {
         Ok(self.summary(shelf).await?.coverage())
     }
 
-    /// Records that the primary contradicts the archive, which ends at `position`. The next archiver goes on from there, and later moments
-    /// need a later backup.
+    /// Records that the primary has diverged from the archive, which ends at `position`. The next archiver resumes
+    /// there, and a restore to a later time needs a later backup.
     pub async fn note_break(&self, shelf: &Shelf, epoch: u64, position: GtidSet) -> Result<()> {
         let time_ms = now_ms();
         self.put_head(
@@ -252,7 +253,7 @@ impl Store {
         })
     }
 
-    /// The number of the first segment from which on `reached` holds, or the number behind the stretch.
+    /// Binary search for the first segment for which `reached` is true. Returns one past the last if there is none.
     pub(crate) async fn first_segment(
         &self,
         stretch: &Stretch,

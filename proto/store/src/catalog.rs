@@ -17,26 +17,27 @@ use crate::{
     store::Store,
 };
 
-/// So many older streams are listed again at each look, in turn. That finds lost segments at a constant cost.
+/// How many older streams each poll lists again, in rotation. This finds lost segments at a constant cost.
 const STREAMS_IN_TURN: usize = 3;
 
-/// Its clones share what it knows.
+/// A cache of a store's contents. Clones share the same cache.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog(Arc<Mutex<BTreeMap<Shelf, CachedListings>>>);
 
 #[derive(Debug, Default)]
 struct CachedListings {
     streams: Streams,
-    /// By id, with the size of the object.
+    /// The manifests by backup id, each with the size of its object.
     manifests: BTreeMap<String, (u64, Manifest)>,
 }
 
 type Streams = BTreeMap<String, Arc<Summary>>;
 
-/// One stream, in a size that does not depend on the number of its segments.
+/// A summary of one archive stream. Its size does not depend on the number of segments.
 #[derive(Debug)]
 pub(crate) struct Summary {
-    /// The `sizes` of each are one number, their sum. So they tell what the archive holds, but not which segments it has.
+    /// The stream's unbroken ranges of segments. Each has only the total in `sizes`, so it gives the transactions but
+    /// not the segments.
     pub stretches: Vec<Stretch>,
     pub segments: u64,
     pub problems: Vec<String>,
@@ -51,15 +52,15 @@ impl Catalog {
             .clear();
     }
 
-    /// The next look reads everything of this replica set again.
+    /// Drops this replica set from the cache, so that the next poll reads all of it again.
     pub fn forget(&self, set: &str) {
         let mut shelves = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         shelves.retain(|shelf, _| shelf.set != set);
     }
 }
 
-/// The streams that are new, that may still grow, and whose turn it is. Those with a problem too: a segment may have been put back,
-/// or only seemed lost because a collection deleted it while its stream was read.
+/// The streams to list again: new ones, those that may still grow, those next in rotation, and those with a problem. A
+/// lost segment may have been put back, or may have been garbage-collected while its stream was read.
 fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
     let (older, newest) = names.split_at(names.len().saturating_sub(NEWEST_STREAMS));
     let mut due: BTreeSet<String> = newest.iter().cloned().collect();
@@ -76,7 +77,7 @@ fn due(names: &[String], known: &Streams) -> BTreeSet<String> {
     due
 }
 
-/// The streams on both sides of each gap, unless they were listed `since`. A late upload may have closed the gap.
+/// The streams on both sides of each gap, unless they were listed after `since`. A late upload may have closed the gap.
 fn beside_gaps(known: &Streams, since: Instant) -> BTreeSet<String> {
     let mut stretches = Vec::new();
     for (name, summary) in known {
@@ -94,7 +95,7 @@ fn beside_gaps(known: &Streams, since: Instant) -> BTreeSet<String> {
 }
 
 impl Store {
-    /// Without a catalog, every call reads the store anew.
+    /// Makes the store use this cache. Without one, every call reads the store again.
     #[must_use]
     pub fn with_catalog(mut self, catalog: &Catalog) -> Self {
         self.catalog = Some(catalog.clone());
@@ -107,7 +108,7 @@ impl Store {
         Some(work(shelves.entry(shelf.clone()).or_default()))
     }
 
-    /// Of each stream, oldest first.
+    /// The summary of each stream, oldest first.
     pub(crate) async fn summaries(&self, shelf: &Shelf) -> Result<Vec<Arc<Summary>>> {
         let began = Instant::now();
         let names = self.objects.folders(&shelf.name("log")?).await?;
@@ -125,7 +126,7 @@ impl Store {
         Ok(streams.into_values().collect())
     }
 
-    /// Each stream is remembered at once, so a first look that runs out of time is not in vain.
+    /// Summarizes these streams. Each is cached immediately, so that a first poll that times out still makes progress.
     async fn summarise(
         &self,
         shelf: &Shelf,
@@ -156,7 +157,7 @@ impl Store {
         Ok(())
     }
 
-    /// `object` was deleted. If it was a segment, its stream is listed again.
+    /// Call this after deleting `object`. If it was a segment, its stream will be listed again.
     pub(crate) fn forget_stream_of(&self, shelf: &Shelf, object: &str) {
         if let Some(stream) = object.rsplit('/').nth(1) {
             self.known(shelf, |it| it.streams.remove(stream));

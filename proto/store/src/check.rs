@@ -21,12 +21,12 @@ pub struct Checked {
     pub objects: u64,
     pub bytes: u64,
     pub problems: Vec<String>,
-    /// They cannot be restored.
+    /// The backups that cannot be restored.
     pub broken_backups: Vec<String>,
 }
 
 impl Store {
-    /// Checks that everything is there in its full length; with `read_all` also every byte.
+    /// Checks that every object exists with its full length. With `read_all`, also verifies every byte.
     pub async fn check(
         &self,
         shelf: &Shelf,
@@ -48,7 +48,7 @@ impl Store {
         Ok(checked)
     }
 
-    /// Also those of which only the map is left.
+    /// The ids of the backups to check, including those of which only the page map is left.
     async fn ids_to_check(&self, shelf: &Shelf) -> Result<BTreeSet<String>> {
         let maps = self.objects.list(&shelf.name("maps")?).await?;
         let mut ids = BTreeSet::from_iter(self.backup_ids(shelf).await?);
@@ -60,7 +60,7 @@ impl Store {
         Ok(ids)
     }
 
-    /// One backup after the other, so that the memory does not grow with their number. A pack that they share is checked once.
+    /// Checks one backup at a time, so that memory use does not grow with their number. A shared pack is checked once.
     async fn check_packs(
         &self,
         shelf: &Shelf,
@@ -111,7 +111,7 @@ impl Store {
         Ok(())
     }
 
-    /// `size` is what the listing says. `is_noted`: somebody has found the pack damaged before.
+    /// Checks one pack. `size` is from the store's listing, and `is_noted` means that it was marked as damaged earlier.
     async fn check_pack(
         &self,
         shelf: &Shelf,
@@ -133,7 +133,7 @@ impl Store {
                 })
                 .await?;
                 if is_noted {
-                    // It was put back. Credentials that may not delete leave the note.
+                    // The pack is intact again, so remove its damage note, unless the credentials may not delete.
                     let note = shelf.name(&format!("damaged/{}", pack.id))?;
                     let _ = self.objects.delete(&note).await;
                 }

@@ -17,7 +17,7 @@ use crate::{
     store::Store,
 };
 
-/// The name of a pack has the time of the host that wrote it, which need not be the host of a backup that uses it.
+/// The allowance for clock skew. A pack's name has the writing host's time, and another host's backup may use the pack.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -25,19 +25,19 @@ pub struct Collect {
     pub now_ms: u64,
     /// How long an object stays marked before it is deleted.
     pub grace_ms: u64,
-    /// Every moment since then stays reachable.
+    /// The start of the point-in-time recovery window. Every later moment must stay restorable.
     pub log_from_ms: u64,
-    /// Counts, and changes nothing.
+    /// Only count the objects, without marking or deleting any.
     pub dry_run: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collected {
-    /// Objects that wait for their grace to pass.
+    /// The number of marked objects whose grace period has not ended yet.
     pub marked: u64,
     pub deleted: u64,
     pub bytes_deleted: u64,
-    /// The store refused to delete them; the next run tries again.
+    /// The number of objects that the store refused to delete. The next run tries again.
     pub locked: u64,
 }
 
@@ -52,7 +52,7 @@ fn marks_name(shelf: &Shelf, number: u64) -> Result<String> {
 }
 
 impl Store {
-    /// Marks that are lost only begin the grace again.
+    /// Reads the newest deletion marks. If they are lost, the grace period simply starts again.
     pub(crate) async fn marks(&self, shelf: &Shelf) -> Result<Marks> {
         let Some(newest) = self.numbers(&shelf.name("marks")?).await?.pop() else {
             return Ok(Marks::new());
@@ -116,8 +116,8 @@ impl Store {
         }
     }
 
-    /// Returns the ids of the backups whose manifest or map is lost too. Every pack that one of them may use stays: the lost object
-    /// may be put back.
+    /// Returns the unneeded packs, and the ids of backups whose manifest or map is lost. Every pack that such a backup
+    /// may use is kept, because the lost object may be put back.
     async fn unneeded_packs(&self, shelf: &Shelf) -> Result<(Unneeded, Vec<String>)> {
         let mut packs = self.objects.list(&shelf.name("packs")?).await?;
         packs.retain(|id, _| pack_time(id).is_some());
@@ -163,14 +163,15 @@ impl Store {
         broken: &[String],
     ) -> Result<Unneeded> {
         let mut history = self.summary(shelf).await?;
-        // The moments of a broken backup need the one before it, and the log from there on.
+        // Ignore broken backups: restoring to their times needs the previous backup and the log from there on.
         history.backups.retain(|it| !broken.contains(&it.id));
-        // The newest copy before `from_ms` serves the first moments. The log of the two newest always stays: one of them may prove bad.
+        // The newest backup before `from_ms` covers the start of the window. The log of the two newest is always kept,
+        // in case one is bad.
         let serving = history
             .backups
             .iter()
             .rposition(|backup| backup.end_ms <= from_ms);
-        // Only a broken backup may reach the first moments, and its lost object may be put back.
+        // A broken backup may be the only one covering the window's start, and may be repaired, so keep all segments.
         if serving.is_none() && !broken.is_empty() {
             return Ok(Vec::new());
         }
@@ -185,7 +186,7 @@ impl Store {
                 .as_ref()
                 .is_some_and(|all| !all.contains(&common(before, after)))
         };
-        // Only streams that begin before those copies can have unneeded segments.
+        // Only streams that begin before those backups can have unneeded segments.
         let (own, mut streams) = (shelf.name("log/")?, BTreeSet::new());
         for stretch in &history.stretches {
             if let Some(stream) = stretch.stream.strip_prefix(own.as_str())
@@ -204,7 +205,7 @@ impl Store {
         for mut stretch in stretches {
             stretch.after = counted(&stretch.after, stretch.epoch, &ends);
             let stretch = &stretch;
-            // By `before`, so that the first parts of a long transaction stay with its last. The segment in front of the found one stays too.
+            // Compare `before`, to keep a long transaction's segments together. Also keep the segment before the match.
             let needed = |head: &Head| {
                 head.until_us / 1000 >= from_ms || follows_copy(&head.before, &stretch.after)
             };

@@ -50,13 +50,13 @@ impl StoreError {
         }
     }
 
-    /// One object is missing or damaged, and the store itself works.
+    /// Whether the error is about one missing or damaged object, while the store itself works.
     pub fn is_loss(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_))
     }
 }
 
-/// Notes a lost object in `problems` and goes on without it. Other errors stay errors.
+/// Turns a missing or damaged object into `None` and an entry in `problems`. Other errors are returned.
 pub(crate) fn unless_lost<T>(read: Result<T>, problems: &mut Vec<String>) -> Result<Option<T>> {
     match read {
         Ok(value) => return Ok(Some(value)),

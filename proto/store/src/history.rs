@@ -8,13 +8,13 @@ use vt_proto::gtid::GtidSet;
 
 use crate::{gtid_text, segment::segment_name, shelf::Manifest};
 
-/// Segments of one stream without a missing one between them. It holds the transactions `after` minus `before`.
+/// A gapless range of segments of one stream. It holds the transactions `after` minus `before`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stretch {
     pub stream: String,
     pub epoch: u64,
     pub first: u64,
-    /// Of each segment; never empty.
+    /// The size of each segment; never empty.
     pub sizes: Vec<u64>,
     pub before: GtidSet,
     pub after: GtidSet,
@@ -31,10 +31,10 @@ pub struct Leg {
     pub take: GtidSet,
 }
 
-/// How far back a replica set can go.
+/// The times and transactions to which a replica set can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// The newest span of time in which every moment can be reached.
+    /// The start of the newest time range in which every moment can be restored.
     pub from_ms: Option<u64>,
     pub until_ms: Option<u64>,
     #[serde(with = "gtid_text")]
@@ -42,30 +42,30 @@ pub struct Coverage {
     /// Transactions that are missing between the archive's beginning and its end.
     #[serde(with = "gtid_text")]
     pub gaps: GtidSet,
-    /// They may hold writes that a failover took back. No restore begins with them.
+    /// Backups that may contain writes that a failover discarded. No restore starts from them.
     pub diverged_backups: Vec<String>,
     pub log_bytes: u64,
 }
 
-/// The primary had other transactions than the archive under the same GTIDs. Sets alone no longer say what a server holds, so no restore
-/// leads from one side of it to the other.
+/// A point at which the primary and the archive had different transactions under the same GTIDs. GTID sets do not
+/// identify the data across it, so no restore may cross it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Break {
     pub epoch: u64,
-    /// The end of the archive when it was found.
+    /// The archive's position when the divergence was found.
     #[serde(with = "gtid_text")]
     pub position: GtidSet,
     pub time_ms: u64,
 }
 
-/// What counts of a lineage, oldest first.
+/// The archived transactions and backups of a lineage that survived its failovers, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub stretches: Vec<Stretch>,
     pub backups: Vec<Manifest>,
     pub diverged: Vec<String>,
     pub breaks: Vec<Break>,
-    /// What the newest finished epoch kept.
+    /// The transactions that were kept from the newest finished epoch.
     pub kept: GtidSet,
     pub problems: Vec<String>,
 }
@@ -74,7 +74,7 @@ pub(crate) fn common(one: &GtidSet, other: &GtidSet) -> GtidSet {
     one.subtract(&one.subtract(other))
 }
 
-/// What remains of a set that was seen in `epoch`, after all failovers since.
+/// The part of a GTID set from `epoch` that survived all failovers since then.
 pub(crate) fn counted(set: &GtidSet, epoch: u64, ends: &BTreeMap<u64, GtidSet>) -> GtidSet {
     ends.range(epoch..)
         .fold(set.clone(), |set, (_, kept)| common(&set, kept))
@@ -99,7 +99,7 @@ impl Stretch {
 }
 
 impl Leg {
-    /// Their names, in order.
+    /// The names of the segments, in order.
     pub fn segments(&self) -> Vec<String> {
         (self.first..=self.last)
             .map(|number| segment_name(&self.stream, number))
@@ -133,7 +133,7 @@ impl History {
             stretch.after = counted(&stretch.after, stretch.epoch, ends);
         }
         history.stretches = stretches;
-        // A copy that ran through a failover has transactions of the next epoch too.
+        // A backup that was running during a failover also has transactions of the next epoch.
         let known = history.archived().union(&history.kept);
         for backup in backups {
             if is_open(backup.epoch) || known.contains(&backup.gtid_high) {
@@ -145,7 +145,7 @@ impl History {
         history
     }
 
-    /// Puts the history of an ancestor in front, as far as `start` has it.
+    /// Prepends an ancestor lineage's history, limited to the transactions in `start`.
     pub fn inherit(&mut self, mut ancestor: Self, start: &GtidSet) {
         for stretch in &mut ancestor.stretches {
             stretch.before = common(&stretch.before, start);
@@ -169,7 +169,7 @@ impl History {
         union(self.stretches.iter().map(|stretch| &stretch.after))
     }
 
-    /// The newest state that the store knows of. Older copies add nothing but what a failover may have taken back.
+    /// The newest GTID set in the store. Older backups are ignored: they add only what a failover may have discarded.
     pub fn latest(&self) -> GtidSet {
         self.archived().union(&union(
             self.backups
@@ -179,14 +179,14 @@ impl History {
         ))
     }
 
-    /// Those of `wanted` that no segment has.
+    /// The transactions in `wanted` that no segment contains.
     pub fn missing(&self, wanted: &GtidSet) -> GtidSet {
         self.stretches.iter().fold(wanted.clone(), |rest, stretch| {
             rest.subtract(&stretch.holds())
         })
     }
 
-    /// As much of `target` as lies on the copy's side of every break.
+    /// The part of `target` that a restore from `base` can reach without crossing a [`Break`].
     pub fn short_of_breaks(&self, base: &Manifest, target: &GtidSet) -> GtidSet {
         self.breaks.iter().fold(target.clone(), |target, each| {
             if base.begin_ms < each.time_ms {
@@ -199,7 +199,8 @@ impl History {
         })
     }
 
-    /// The stretches that lead from one set to another in the order of commits, with what each gives. The error is the set where it ends.
+    /// The segment ranges that lead from `from` to `target` in commit order, each with the transactions that it
+    /// supplies. The error is the furthest GTID set that can be reached.
     pub fn route(
         &self,
         from: &GtidSet,

@@ -22,7 +22,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// Draws a key and writes it to a new file that only its owner can read.
+    /// Generates a random key, and writes it to a new file that only its owner can read.
     pub fn create(path: &Path) -> Result<Self> {
         let key = Self(rand::random());
         let write = || {
@@ -61,12 +61,12 @@ impl Key {
         Ok(Self(bytes.into()))
     }
 
-    /// Names the key without telling anything of it.
+    /// An id that identifies the key without revealing it.
     pub fn id(&self) -> String {
         blake3::keyed_hash(&self.0, b"key id").to_hex()[..16].to_owned()
     }
 
-    /// The last digits of the file. An operator types them from the copy that is kept elsewhere.
+    /// The key's last digits. An operator types them from the copy kept elsewhere, to confirm that the copy exists.
     pub fn confirmation(&self) -> String {
         self.digits().split_off(56)
     }
@@ -76,7 +76,7 @@ impl Key {
     }
 }
 
-/// The text of a file with secrets. A large file that was named by mistake is not read to its end.
+/// Reads a file with secrets, up to 64 KiB, in case a large file was named by mistake.
 pub(crate) fn read_small(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(64 << 10).read_to_string(&mut text)?;

@@ -20,7 +20,7 @@ use crate::{
     key::read_small,
 };
 
-/// For one object of 16 MiB on a slow line.
+/// The request timeout. It allows for one object of 16 MiB on a slow connection.
 pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct StoreConfig {
     /// `/folder`, `file:///folder` or `s3://bucket/prefix?endpoint=https://host:port&region=name`.
     pub url: String,
     pub credentials_file: Option<PathBuf>,
-    /// `None`: the store is not encrypted.
+    /// The file with the encryption key, or `None` if the store is not encrypted.
     pub key_file: Option<PathBuf>,
 }
 
@@ -52,12 +52,12 @@ pub(crate) struct Credentials {
     token: Option<String>,
 }
 
-/// Whether this can be the address of a store. Nothing is contacted.
+/// Validates a store's URL without contacting the store.
 pub fn check_url(url: &str) -> Result<()> {
     Location::parse(url).map(drop)
 }
 
-/// Whether a text can stand as one step of an object's name.
+/// Whether `name` is valid as one path component of an object's name.
 pub(crate) fn is_plain(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     (1..=200).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(allowed)
@@ -73,7 +73,7 @@ fn is_endpoint(text: &str) -> bool {
 
 impl Location {
     pub fn parse(url: &str) -> Result<Self> {
-        // The address is not repeated: somebody may have put a secret into it.
+        // The error does not quote the URL, which may contain a secret.
         let refuse = |advice: &str| {
             StoreError::Config(format!("the store's address is not valid: {advice}"))
         };
@@ -115,7 +115,7 @@ impl Location {
 }
 
 impl Credentials {
-    /// Whether a text repeats the secret key or the session token.
+    /// Whether `text` contains the secret key or the session token.
     pub fn appear_in(&self, text: &str) -> bool {
         text.contains(&self.secret) || self.token.as_ref().is_some_and(|it| text.contains(it))
     }
@@ -167,7 +167,7 @@ impl Bucket {
             .with_access_key_id(&credentials.id)
             .with_secret_access_key(&credentials.secret)
             .with_bucket_name(&self.name)
-            // A bucket with Object Lock refuses a PUT without a checksum. The signature needs this one anyway.
+            // A bucket with Object Lock refuses a PUT without a checksum. The request's signature needs SHA-256 anyway.
             .with_checksum_algorithm(Checksum::SHA256)
             .with_client_options(options)
             .with_retry(retry);

@@ -12,7 +12,7 @@ use crate::{
     store::Store,
 };
 
-/// Where a page lies.
+/// The pack and slot in which a page is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PageSlot {
     pub(crate) pack: u32,
@@ -27,7 +27,7 @@ impl PageSlot {
     };
 }
 
-/// Pages that follow each other in the file and in the pack.
+/// A run of pages that are consecutive both in the file and in the pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     pub page: u64,
@@ -39,7 +39,7 @@ pub struct Run {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MappedFile {
-    /// Below the data directory.
+    /// The file's path, relative to the data directory.
     pub name: String,
     pub size: u64,
     pub page_size: u32,
@@ -117,7 +117,7 @@ impl Map {
         packs
     }
 
-    /// Every file stays below the data directory, and every run within its pack.
+    /// Whether every file is inside the data directory, and every run is within its pack.
     fn is_sound(&self) -> bool {
         let fits = |run: &Run| {
             self.packs
@@ -143,7 +143,7 @@ impl Store {
             .ok_or(StoreError::Damaged(name))
     }
 
-    /// Fails unless every pack of the map is there in its full length. No pack is read.
+    /// Fails unless every pack of the map exists with its full length. No pack is read.
     pub async fn require_packs(&self, shelf: &Shelf, map: &Map) -> Result<()> {
         let present = self.objects.list(&shelf.name("packs")?).await?;
         for pack in &map.packs {
@@ -156,7 +156,7 @@ impl Store {
         Ok(())
     }
 
-    /// Makes a backup of packs that are stored: the map, its list of packs, then the manifest.
+    /// Completes a backup whose packs are stored: writes the map, its list of packs, and finally the manifest.
     pub async fn finish_backup(&self, manifest: &Manifest, map: Map) -> Result<()> {
         self.require_packs(&manifest.shelf, &map).await?;
         let packs = map.is_sound().then(|| map.packs.clone());

@@ -26,11 +26,12 @@ pub(crate) const MARKER: &str = "store.json";
 const REASON_LENGTH_MAX: usize = 200;
 const NAMES_PER_PAGE: usize = 1000;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(30);
-/// A file system that hangs keeps every thread that touches it. It gets so many, however often the store is opened.
+/// The limit on concurrent file system probes, however often the store is opened. A hung file system blocks every
+/// thread that uses it.
 const PROBES_MAX: usize = 4;
 static PROBES: Mutex<BTreeMap<String, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
-/// A sealed object on its way to the store.
+/// A sealed object that is ready to be uploaded to the store.
 #[derive(Clone, Debug)]
 pub struct Object {
     pub name: String,
@@ -45,7 +46,7 @@ pub(crate) struct Objects {
     pub requests: AtomicU64,
 }
 
-/// Runs work that computes or waits for a disk on a thread where it holds up no other task.
+/// Runs CPU-heavy or disk-bound work on a blocking thread, so that it does not stall other tasks.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work)
         .await
@@ -53,7 +54,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     {
         Ok(value) => value,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is ending, and this task with it.
+        // The runtime is shutting down, and will drop this task.
         Err(Err(_)) => std::future::pending().await,
     }
 }
@@ -74,7 +75,7 @@ impl Objects {
         }))
     }
 
-    /// Each request looks again: a folder may have been unmounted, and credentials renewed.
+    /// The client for one request. It is checked each time, as a folder may have been unmounted or credentials renewed.
     async fn client(self: &Arc<Self>, founding: bool) -> Result<Arc<dyn ObjectStore>> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let this = Arc::clone(self);
@@ -86,8 +87,8 @@ impl Objects {
             })
             .await
         };
-        // In a task of its own, because a caller may stop polling, as a buffered stream does. The semaphore is fair,
-        // so it would hand its permits to such waiters, and all other requests would time out.
+        // Spawn a task, because a caller such as a buffered stream may stop polling. The fair semaphore would give its
+        // permits to such stalled waiters, and all other requests would time out.
         match tokio::spawn(timeout(PROBE_TIME_MAX, probe)).await {
             Ok(Ok(client)) => client,
             Ok(Err(_)) => Err(self.away("the file system does not respond")),
@@ -130,7 +131,8 @@ impl Objects {
         }
     }
 
-    /// Puts an object unless its name is taken. The same bytes there count as success: the answer to an earlier attempt was lost.
+    /// Writes an object unless it exists. An existing object with the same bytes counts as success: an earlier
+    /// attempt's response was lost.
     pub async fn put(self: &Arc<Self>, name: &str, bytes: Bytes) -> Result<()> {
         let (client, path) = (self.client(name == MARKER).await?, Path::from(name));
         let put = client.put_opts(&path, bytes.clone().into(), PutMode::Create.into());
@@ -149,7 +151,7 @@ impl Objects {
         .await
     }
 
-    /// BLAKE3 of an object, of which only a small piece is in memory at a time.
+    /// Computes the BLAKE3 hash of an object, streaming it in small pieces.
     pub async fn hash(self: &Arc<Self>, name: &str) -> Result<[u8; 32]> {
         let (client, path) = (self.client(false).await?, Path::from(name));
         let answer = self.limited(name, Box::pin(client.get(&path))).await?;
@@ -160,20 +162,20 @@ impl Objects {
         Ok(*hasher.finalize().as_bytes())
     }
 
-    /// The first bytes of an object; all of a shorter one.
+    /// Reads the first `length` bytes of an object, or all of it if it is shorter.
     pub async fn get_start(self: &Arc<Self>, name: &str, length: usize) -> Result<Bytes> {
         let (client, path) = (self.client(false).await?, Path::from(name));
         match self
             .limited(name, Box::pin(client.get_range(&path, 0..length as u64)))
             .await
         {
-            // An object that was cut to nothing has no range.
+            // A range request fails on an object that was truncated to zero bytes.
             Err(StoreError::Away { .. }) => self.get(name).await,
             other => other,
         }
     }
 
-    /// Sizes of everything below a folder, by names without that folder.
+    /// Lists the sizes of all objects below a folder, keyed by their names relative to it.
     pub async fn list(self: &Arc<Self>, folder: &str) -> Result<BTreeMap<String, u64>> {
         let mut listing = self.client(false).await?.list(Some(&folder.into()));
         let mut found = BTreeMap::new();
@@ -186,7 +188,7 @@ impl Objects {
         Ok(found)
     }
 
-    /// The folders directly in a folder, in order.
+    /// The names of a folder's direct subfolders, sorted.
     pub async fn folders(self: &Arc<Self>, folder: &str) -> Result<Vec<String>> {
         let (client, path) = (self.client(false).await?, Path::from(folder));
         let listing = self
@@ -203,7 +205,7 @@ impl Objects {
         Ok(names)
     }
 
-    /// The first page was counted with the request.
+    /// Adds a listing's further pages to the request count. Its first page is already counted.
     fn count_pages(&self, names: usize) {
         let more = names.saturating_sub(1) / NAMES_PER_PAGE;
         self.requests.fetch_add(more as u64, Ordering::Relaxed);

@@ -18,9 +18,9 @@ use crate::{
 
 const PACK_BYTES_MAX: usize = 16 << 20;
 const PAGE_SIZE_MAX: usize = 64 << 10;
-/// A line of a pack's head: the page's hash, and where its slot ends.
+/// The size of one entry in a pack's head: the page's hash, and the end offset of its slot.
 const LINE_LENGTH: usize = 20;
-/// Fewer pages are not worth a thread.
+/// The minimum number of pages that justifies another thread.
 const PAGES_PER_THREAD_MIN: usize = 32;
 static ZEROS: [u8; PAGE_SIZE_MAX] = [0; PAGE_SIZE_MAX];
 
@@ -39,7 +39,7 @@ fn lines(head: &[u8]) -> impl Iterator<Item = (Hash, usize)> {
     lines.map(|&[hash @ .., a, b, c, d]| (hash, u32::from_le_bytes([a, b, c, d]) as usize))
 }
 
-/// When a pack was begun. `None`: this is not the name of a pack.
+/// The creation time in a pack's name, or `None` if `id` is not a pack's name.
 pub(crate) fn pack_time(id: &str) -> Option<u64> {
     id.split_once('-')
         .filter(|(_, random)| random.len() == 16)?
@@ -66,11 +66,11 @@ enum Examined {
     New { hash: Hash, compressed: Vec<u8> },
 }
 
-/// Turns pages into packs. It computes and does no I/O: the caller stores what [`Packer::full`] hands out.
+/// Builds packs from pages. It does no I/O: the caller stores the objects that [`Packer::full`] returns.
 pub struct Packer {
     cipher: Cipher,
     folder: String,
-    /// Sorted.
+    /// The pages that are already in the store, sorted by hash.
     known: Vec<(Hash, PageSlot)>,
     packs: Vec<PackName>,
     open: Option<OpenPack>,
@@ -81,7 +81,7 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Takes pages of at most 64 KiB, of which the last may be short, and says where each one lies.
+    /// Adds pages of at most 64 KiB, of which the last may be short, and returns the pack and slot of each.
     pub fn add(&mut self, bytes: &[u8], page_size: usize) -> Vec<PageSlot> {
         let share = (bytes.len() / page_size)
             .div_ceil(self.threads)
@@ -208,7 +208,7 @@ pub struct Pack {
 }
 
 impl Pack {
-    /// The page in a slot, checked against its seal and its hash.
+    /// Returns the page in a slot, after verifying its authentication tag and its hash.
     pub fn page(&mut self, slot: u32) -> Result<Vec<u8>> {
         let damaged = || self.seal.damaged();
         let &(expected, end) = self.lines.get(slot as usize).ok_or_else(damaged)?;
@@ -228,7 +228,7 @@ impl Pack {
 }
 
 impl Store {
-    /// A packer that knows the pages of the tablet's last backup, and of attempts that broke off since.
+    /// Creates a packer that reuses the pages of the tablet's last backup, and of any interrupted attempts since.
     pub async fn packer(&self, shelf: &Shelf, tablet: &str) -> Result<Packer> {
         let read = |(id, bytes): (String, u64)| async move {
             Ok((self.head(&shelf.pack_name(&id)?).await?, id, bytes))
@@ -289,7 +289,7 @@ impl Store {
             && let Some(map) = unless_lost(self.map(previous).await, &mut Vec::new())?
         {
             for (runs, pack) in map.by_pack().into_iter().zip(map.packs) {
-                // The pages of a pack that is more than half dead are packed again, so that it can go.
+                // If more than half of a pack is unused, its pages are packed again so that it can be deleted.
                 if 2 * runs
                     .iter()
                     .map(|(_, run)| u64::from(run.count))
@@ -321,7 +321,8 @@ impl Store {
             .collect())
     }
 
-    /// Fetches a pack and hands it to `read` on a blocking thread. Damage is noted in the store, so that no later backup builds on it.
+    /// Fetches a pack and passes it to `read` on a blocking thread. Damage is recorded in the store, so that no later
+    /// backup reuses the pack.
     pub async fn read_pack<T: Send + 'static>(
         &self,
         shelf: &Shelf,

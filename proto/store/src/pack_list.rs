@@ -14,10 +14,10 @@ use crate::{
     store::Store,
 };
 
-/// It lies beside a map and only repeats it, so a backup is whole without it.
+/// The list of a map's packs, stored next to the map. It is redundant, so a backup is complete without it.
 #[derive(Serialize, Deserialize)]
 struct PackList {
-    /// BLAKE3 of the map's object as it is stored.
+    /// The BLAKE3 hash of the stored map object.
     map_hash: [u8; 32],
     packs: Vec<PackName>,
 }
@@ -56,7 +56,7 @@ impl Store {
         self.put_head(&manifest.pack_list_name()?, list).await
     }
 
-    /// Fails if the map is missing or damaged.
+    /// The packs that a backup uses. Fails if its map is missing or damaged.
     pub(crate) async fn packs_of(&self, manifest: &Manifest) -> Result<Vec<PackName>> {
         let (name, list_name) = (manifest.map_name()?, manifest.pack_list_name()?);
         let list = self.document::<PackList>(&list_name).await;

@@ -23,16 +23,16 @@ use crate::{
     store::Store,
 };
 
-/// A time further ahead of this host's clock is a mistake, often of the time zone.
+/// A target time further than this ahead of the host's clock is an error, often caused by a wrong time zone.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 60_000;
-/// Most indexes are small, so the time of a search is that of its round trips to the store.
+/// How many segment indexes are read at once. Most are small, so round trips to the store dominate a search's time.
 const INDEXES_AT_ONCE: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Moment {
     Latest,
-    /// The base copy alone.
+    /// Restores only the base backup, without the binary log.
     Backup,
     Set(#[serde(with = "gtid_text")] GtidSet),
     /// Everything that was committed before this one transaction.
@@ -45,26 +45,26 @@ pub enum Moment {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// The lineage in which the moment lies.
+    /// The lineage that contains the target moment.
     pub shelf: Shelf,
     pub base: Manifest,
     #[serde(with = "gtid_text")]
     pub target: GtidSet,
-    /// `false`: the copy alone, which has at least `target`.
+    /// Whether the restore ends exactly at `target`. If not, it restores only a base backup that has at least `target`.
     pub exact: bool,
     pub transactions: u64,
     pub log_bytes: u64,
     /// The last transaction that is applied.
     pub last: Option<Transaction>,
-    /// The first that is left out.
+    /// The first transaction that is not applied.
     pub next: Option<Transaction>,
-    /// What the operator should know before it begins.
+    /// Notices to show to the operator before the restore starts.
     pub notes: Vec<String>,
     pub legs: Vec<Leg>,
 }
 
 impl Plan {
-    /// With the id of its base, this gives the same plan again.
+    /// The moment that, together with the base backup's id, gives this same plan again.
     pub fn moment(&self) -> Moment {
         if self.exact {
             Moment::Set(self.target.clone())
@@ -88,7 +88,8 @@ fn time(unix_ms: u64) -> String {
 }
 
 impl Store {
-    /// How to reach a moment, from the named backup or the newest whole one. A moment before a restore is looked for in the parent lineage.
+    /// Plans a restore to `moment`, from the named backup or the newest intact one. A moment before an earlier restore
+    /// is looked up in the parent lineage.
     pub async fn plan(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
         let (mut shelf, mut seen, mut refusal) = (shelf.clone(), BTreeSet::new(), None);
         while seen.insert(shelf.clone()) {
@@ -109,7 +110,7 @@ impl Store {
         )
     }
 
-    /// The lineage, from `shelf` back, that a point in time lies in.
+    /// The lineage that contains a point in time: `shelf` or one of its ancestors.
     pub async fn shelf_at(&self, mut shelf: Shelf, moment: &Moment) -> Result<Shelf> {
         while let Some(origin) = self.origin(&shelf).await?
             && origin.parent < shelf
@@ -120,7 +121,7 @@ impl Store {
         Ok(shelf)
     }
 
-    /// The segments that take a reader of a replica set's newest lineage from `have` through `wanted`.
+    /// The segments of a replica set's newest lineage that a reader at `have` needs in order to get `wanted`.
     pub async fn legs(&self, set: &str, have: &GtidSet, wanted: &GtidSet) -> Result<Vec<Leg>> {
         let Some(shelf) = self.shelves_of(set).await?.into_iter().max() else {
             return unreachable(format!("the store has no archive of replica set {set}"));
@@ -155,7 +156,7 @@ impl Store {
         narrow(&mut history, shelf, backup)?;
         let oldest = time(history.backups[0].end_ms);
         self.aim(&mut history, moment, &mut plan).await?;
-        // An exact plan comes first. The copy alone will do where the archive has nothing beyond it.
+        // Prefer an exact plan. The base backup alone is enough if the archive has nothing newer.
         let exact = history
             .backups
             .iter()
@@ -211,7 +212,8 @@ impl Store {
         unreachable(refusals.join("; "))
     }
 
-    /// A backup that was asked for by name is tried even if a pack was once found damaged: it may have been put back.
+    /// Fails unless the backup's packs are intact. A `named` backup is tried even if a pack is marked as damaged: it
+    /// may have been repaired.
     async fn require_whole(&self, base: &Manifest, named: bool) -> Result<()> {
         let map = Map {
             packs: Box::pin(self.packs_of(base)).await?,
@@ -293,7 +295,8 @@ impl Store {
                 (plan.target, plan.next) = (target, Some(next));
             }
         }
-        // The archive does not tell when the transactions in front of a stretch were committed. Only an older copy is sure to lack later ones.
+        // The archive has no commit times from before a range of segments, so only a backup older than the target is
+        // sure to have no later writes.
         if !is_inside {
             history.backups.retain(|backup| backup.end_ms <= unix_ms);
         }
@@ -305,7 +308,8 @@ impl Store {
         Ok(())
     }
 
-    /// The first transaction of a segment that `stops`, if it counts, and everything before it.
+    /// Finds a segment's first transaction that matches `stops` and survived failovers. Returns the GTID set before it,
+    /// and the transaction.
     async fn cut(
         &self,
         stretch: &Stretch,
@@ -372,7 +376,7 @@ fn aim_at_latest(history: &History, plan: &mut Plan) {
     }
 }
 
-/// Leaves the backups that may be used: at least one.
+/// Keeps only the backups that the restore may use, and fails if none is left.
 fn narrow(history: &mut History, shelf: &Shelf, backup: Option<&str>) -> Result<()> {
     let wanted = |id: &str| backup.is_none_or(|named| named == id);
     history.backups.retain(|base| wanted(&base.id));

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct ProgressReport {
     pub name: &'static str,
     pub done: u64,
-    /// Zero where it is not known.
+    /// The total amount of work, or zero if it is unknown.
     pub total: u64,
 }
 

@@ -12,10 +12,10 @@ use crate::error::{Result, StoreError};
 const MAGIC: &[u8; 4] = b"VTB1";
 const SALT_LENGTH: usize = 16;
 const TAG_LENGTH: usize = 16;
-/// Magic, salt and the length of the head.
+/// The size of an object's prefix: the magic, the salt and the length of the head.
 const PREFIX_LENGTH: usize = 24;
 
-/// A store's data key. Without encryption it is public, and only keys the checksums.
+/// A store's data key. In an unencrypted store it is public, and is used only for the keyed checksums.
 #[derive(Clone)]
 pub(crate) struct Cipher {
     pub key: [u8; 32],
@@ -34,7 +34,7 @@ pub(crate) struct Seal {
 pub(crate) struct Opened {
     pub seal: Seal,
     pub head: Vec<u8>,
-    /// Where part 1 begins.
+    /// The offset at which part 1 begins.
     pub body: usize,
 }
 
@@ -55,7 +55,7 @@ impl Cipher {
         }
     }
 
-    /// Opens the head; `bytes` may end behind it.
+    /// Decrypts and verifies an object's head. `bytes` need not extend beyond the head.
     pub fn open(&self, name: &str, bytes: &[u8]) -> Result<Opened> {
         let damaged = || StoreError::Damaged(name.to_owned());
         let body = head_end(bytes).ok_or_else(damaged)?;
@@ -90,7 +90,7 @@ impl Seal {
         }
     }
 
-    /// The whole object.
+    /// Assembles the complete object from its prefix, head and body.
     pub fn finish(&self, head: &[u8], body: &[u8]) -> Vec<u8> {
         let length = head.len() + TAG_LENGTH;
         let mut out = Vec::with_capacity(PREFIX_LENGTH + length + body.len());
@@ -152,7 +152,7 @@ pub(crate) fn compress(plain: &[u8]) -> Vec<u8> {
     zstd::bulk::compress(plain, 3).expect("compression in memory does not fail")
 }
 
-/// Compressed JSON.
+/// Encodes a value as compressed JSON.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     compress(&serde_json::to_vec(value).expect("all keys are texts"))
 }

@@ -17,26 +17,27 @@ use crate::{
     store::Store,
 };
 
-/// A new archiver lists the newest streams whole, so they stay short.
+/// The number of segments after which a new stream starts. It is low because a new archiver lists the newest in full.
 const STREAM_SEGMENTS_MAX: u64 = 5000;
-/// Head and index of most segments are shorter, so that one request reads them.
+/// The size of the first read of a segment. The head and index of most segments fit, so one request is enough.
 const INDEX_END_USUAL: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Exactly one.
+    /// The transaction's GTID, as a set with exactly one element.
     #[serde(with = "gtid_text")]
     pub gtid: GtidSet,
-    /// When its first primary committed it.
+    /// The commit time on the primary that originally executed the transaction.
     pub time_us: u64,
-    /// Those whose rows it changed, as `schema.table`. For a statement, the schemas that it changed, as `schema.`.
+    /// The tables whose rows the transaction changed, as `schema.table`. For a statement, the changed schemas, as
+    /// `schema.`.
     pub tables: Vec<String>,
-    /// Empty unless it was logged as a statement, as DDL is.
+    /// The SQL text. Empty unless the transaction was logged as a statement, as DDL is.
     pub statement: String,
 }
 
 impl Transaction {
-    /// An index names no more tables of one transaction.
+    /// The maximum number of tables that an index lists for one transaction.
     pub const TABLES_MAX: usize = 64;
 }
 
@@ -45,7 +46,7 @@ impl Transaction {
 pub struct Entry {
     pub transaction: Transaction,
     pub length: usize,
-    /// `false`: it goes on in the next segment.
+    /// False if the transaction continues in the next segment.
     pub ends: bool,
 }
 
@@ -54,10 +55,10 @@ pub(crate) struct Head {
     /// All transactions that began before this segment.
     #[serde(with = "gtid_text")]
     pub before: GtidSet,
-    /// All that have ended by its end.
+    /// All transactions that are complete by the end of this segment.
     #[serde(with = "gtid_text")]
     pub after: GtidSet,
-    /// The latest commit time in the stream so far. It never falls, even if a clock does, so a search can halve.
+    /// The latest commit time in the stream so far. It never decreases, even if a clock does, so binary search works.
     pub until_us: u64,
     index_length: usize,
     body_length: u64,
@@ -65,7 +66,7 @@ pub(crate) struct Head {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Segment {
-    /// The format description event that is in force for its events.
+    /// The format description event that applies to the segment's events.
     pub format: Vec<u8>,
     pub entries: Vec<Entry>,
     #[serde(skip)]
@@ -80,7 +81,7 @@ pub(crate) fn segment_name(stream: &str, number: u64) -> String {
 #[derive(Clone)]
 pub struct SegmentWriter {
     cipher: Cipher,
-    /// The name of its streams, up to the epoch.
+    /// The name prefix of this writer's streams, up to and including the epoch.
     prefix: String,
     stream: String,
     number: u64,
@@ -90,7 +91,7 @@ pub struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Where it began, and every whole transaction sealed since.
+    /// The writer's starting GTID set, plus every complete transaction sealed since.
     pub fn position(&self) -> &GtidSet {
         &self.ended
     }
@@ -139,7 +140,7 @@ impl SegmentWriter {
     }
 }
 
-/// Head and index, and the events if `whole`.
+/// Decodes a segment's head and index, and also its events if `whole` is set.
 fn open(cipher: &Cipher, object: &Object, whole: bool) -> Result<(Head, Segment)> {
     let Opened { seal, head, body } = cipher.open(&object.name, &object.bytes)?;
     let head: Head = seal.decode(&head)?;
@@ -164,7 +165,7 @@ fn open(cipher: &Cipher, object: &Object, whole: bool) -> Result<(Head, Segment)
 }
 
 impl Store {
-    /// Begins a stream behind `position`.
+    /// Creates a writer for a new stream that starts after `position`.
     pub fn segment_writer(
         &self,
         shelf: &Shelf,
@@ -182,7 +183,8 @@ impl Store {
         })
     }
 
-    /// The archive's position behind a segment that is on its way. Fails unless the segment is intact and sealed for this store.
+    /// The archive's position after a segment that is about to be uploaded. Fails unless the segment is intact and
+    /// sealed for this store.
     pub fn position_after(&self, object: &Object) -> Result<GtidSet> {
         let Opened { seal, head, body } = self.cipher.open(&object.name, &object.bytes)?;
         let head: Head = seal.decode(&head)?;
@@ -194,7 +196,7 @@ impl Store {
             .map(|_| head.after)
     }
 
-    /// The head of a segment that was listed with `size` bytes. One that was cut short is damaged.
+    /// Reads the head of a segment that was listed with `size` bytes. A truncated segment is reported as damaged.
     pub(crate) async fn whole_head(&self, name: String, size: u64) -> Result<Head> {
         let Opened { seal, head, body } = Box::pin(self.head(&name)).await?;
         let head: Head = seal.decode(&head)?;
@@ -212,7 +214,7 @@ impl Store {
         )
     }
 
-    /// A segment's head and the transactions that end in it. Of its events at most a few KiB are fetched.
+    /// Reads a segment's head and the transactions that end in it. At most a few KiB of its events are fetched.
     pub(crate) async fn index(&self, name: String) -> Result<(Head, Vec<Transaction>)> {
         let mut bytes = self.objects.get_start(&name, INDEX_END_USUAL).await?;
         if let Some(end) = head_end(&bytes).filter(|end| *end > bytes.len()) {

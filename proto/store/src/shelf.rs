@@ -16,15 +16,15 @@ use crate::{
     store::Store,
 };
 
-/// Small objects that are read at once.
+/// How many small objects are read concurrently.
 pub(crate) const READS_AT_ONCE: usize = 8;
 
-/// The epoch with which the name of an archive stream begins.
+/// Parses the epoch at the start of an archive stream's name.
 pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
     stream.split_once('-')?.0.parse().ok()
 }
 
-/// The part of a store that one lineage of one replica set has.
+/// The part of a store that belongs to one lineage of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shelf {
     pub set: String,
@@ -32,7 +32,7 @@ pub struct Shelf {
     pub lineage: u64,
 }
 
-/// What makes a base copy a backup. It is written last.
+/// The description of a base backup. It is written last, and marks the backup as complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub id: String,
@@ -40,27 +40,27 @@ pub struct Manifest {
     pub tablet: String,
     pub epoch: u64,
     pub server_version: String,
-    /// The copy has at least these transactions. Only a server that starts on it can tell the exact set.
+    /// The backup contains at least these transactions. The exact set is known only after starting a server on it.
     #[serde(with = "gtid_text")]
     pub gtid_low: GtidSet,
-    /// The copy has at most these.
+    /// The backup contains at most these transactions.
     #[serde(with = "gtid_text")]
     pub gtid_high: GtidSet,
     pub begin_ms: u64,
     pub end_ms: u64,
-    /// The size of its files.
+    /// The total size of the backed-up files.
     pub bytes_data: u64,
-    /// The pages that the store did not have, before compression.
+    /// The uncompressed size of the pages that the store did not have yet.
     pub bytes_new: u64,
-    /// The packs that it added.
+    /// The size of the packs that this backup added.
     pub bytes_stored: u64,
     pub method: String,
     pub schemas: Vec<String>,
-    /// What a server must be set to in order to start on it.
+    /// The server settings that mysqld needs in order to start on this backup.
     pub settings: BTreeMap<String, String>,
 }
 
-/// Where a lineage left its parent.
+/// The parent of a lineage, and the GTID set at which the lineage branched from it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub parent: Shelf,
@@ -102,7 +102,7 @@ impl Shelf {
 }
 
 impl Manifest {
-    /// The time is part of it, because an attempt under the same id may have left a map without a manifest.
+    /// The map's object name. It has the time, as an earlier attempt with this id may have left a map but no manifest.
     pub(crate) fn map_name(&self) -> Result<String> {
         self.shelf
             .name(&format!("maps/{}-{}", plain(&self.id)?, self.end_ms))
@@ -139,7 +139,7 @@ impl Store {
             .collect())
     }
 
-    /// Records that `shelf` goes on from `start` of its parent.
+    /// Records that the lineage `shelf` branches from `parent` at the GTID set `start`.
     pub async fn begin_lineage(
         &self,
         shelf: &Shelf,
@@ -174,7 +174,7 @@ impl Store {
         }
     }
 
-    /// From now on, what was archived in this epoch or before counts only if `kept` has it.
+    /// Records the end of an epoch. Transactions archived in it or earlier stay valid only if they are in `kept`.
     pub async fn end_epoch(&self, shelf: &Shelf, epoch: u64, kept: &GtidSet) -> Result<()> {
         let name = shelf.epoch_name(epoch)?;
         match self.document::<EpochEnd>(&name).await {
@@ -188,7 +188,7 @@ impl Store {
         }
     }
 
-    /// What was kept of each epoch that has ended.
+    /// The transactions that were kept from each finished epoch.
     pub(crate) async fn epoch_ends(&self, shelf: &Shelf) -> Result<BTreeMap<u64, GtidSet>> {
         let read = |epoch| async move {
             let end: EpochEnd = self.document(&shelf.epoch_name(epoch)?).await?;
@@ -202,7 +202,7 @@ impl Store {
             .await
     }
 
-    /// The highest epoch that the store has heard of, in any lineage of the set.
+    /// The highest epoch recorded in the store, in any lineage of the replica set.
     pub async fn newest_epoch(&self, set: &str) -> Result<u64> {
         let mut epochs = Vec::new();
         for shelf in self.shelves_of(set).await? {
@@ -254,7 +254,7 @@ impl Store {
         self.document(&shelf.manifest_name(id)?).await
     }
 
-    /// Deletes manifest, map and list of packs. [`Store::collect`] deletes the packs that nothing else needs.
+    /// Deletes a backup's manifest, map and list of packs. [`Store::collect`] later deletes the packs no longer needed.
     pub async fn delete_backup(&self, shelf: &Shelf, id: &str) -> Result<()> {
         let manifest = unless_lost(self.manifest(shelf, id).await, &mut Vec::new())?;
         self.objects.delete(&shelf.manifest_name(id)?).await?;

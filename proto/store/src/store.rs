@@ -22,16 +22,17 @@ use crate::{
 };
 
 const FORMAT: u32 = 1;
-/// The topology is saved at each checkpoint of an archive, so the newest copies alone do not reach far back.
+/// For how many days one topology backup per day is kept. One is saved at each archive checkpoint, so the newest few
+/// span little time.
 const TOPOLOGY_DAYS: u64 = 35;
-/// Most heads are shorter, so that one request reads them.
+/// The size of the first read of an object. Most heads fit, so one request is enough.
 const HEAD_LENGTH_USUAL: usize = 4096;
 
 #[derive(Serialize, Deserialize)]
 struct Marker {
     format: u32,
     cluster_id: String,
-    /// Random: it tells two stores of one cluster apart.
+    /// A random id that distinguishes two stores of one cluster.
     store_id: String,
     encrypted: bool,
 }
@@ -52,7 +53,7 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Makes the store, or opens it if this cluster has made it before.
+    /// Creates the store, or opens it if this cluster has already created it.
     pub async fn create(config: &StoreConfig, cluster_id: &str) -> Result<Self> {
         let objects = Objects::new(config)?;
         let key = read_key(config).await?;
@@ -75,7 +76,7 @@ impl Store {
         if let Some(key) = key.filter(|_| marker.encrypted)
             && objects.list("keys").await?.is_empty()
         {
-            // A new data key would hide that the one of the existing backups is lost.
+            // Create a data key only if there are no backups. Otherwise a new key would hide that theirs is lost.
             if objects.folders("sets").await?.is_empty() {
                 wrap(&objects, &key, &rand::random()).await?;
             }
@@ -83,7 +84,7 @@ impl Store {
         Self::open(config, Some(cluster_id)).await
     }
 
-    /// Opens a store that exists. Without `cluster_id`, that of any cluster.
+    /// Opens an existing store. If `cluster_id` is `None`, the store may belong to any cluster.
     pub async fn open(config: &StoreConfig, cluster_id: Option<&str>) -> Result<Self> {
         let objects = Objects::new(config)?;
         let marker = read_marker(&objects, cluster_id).await?;
@@ -117,17 +118,17 @@ impl Store {
         &self.cluster_id
     }
 
-    /// How many requests it has made since it was opened. A listing counts once for each page of S3.
+    /// The number of requests made since the store was opened. A listing counts once for each S3 page.
     pub fn requests(&self) -> u64 {
         self.objects.requests.load(Ordering::Relaxed)
     }
 
-    /// The key that it was opened with.
+    /// The id of the key with which the store was opened.
     pub fn key_id(&self) -> Option<&str> {
         self.key_id.as_deref()
     }
 
-    /// Lets another key open the store too. No data are written again.
+    /// Adds another key that can open the store. No backup data is rewritten.
     pub async fn add_key(&self, key: &Key) -> Result<()> {
         if !self.cipher.encrypts {
             return Err(StoreError::Key(
@@ -142,7 +143,7 @@ impl Store {
         }
     }
 
-    /// Removes a key other than the one in use, so that one that works always remains.
+    /// Removes a key. The key in use cannot be removed, so a working key always remains.
     pub async fn remove_key(&self, id: &str) -> Result<()> {
         let keys = self.objects.list("keys").await?;
         if !keys.contains_key(id) {
@@ -177,7 +178,7 @@ impl Store {
         opened.seal.expand(&opened.head)
     }
 
-    /// Deletes all but the newest `keep`, and the last one of each recent day. The newest always stays.
+    /// Deletes old topology backups. Keeps the newest `keep`, the last of each recent day, and always the very newest.
     pub async fn trim_topologies(&self, keep: usize) -> Result<()> {
         let mut times = self.topologies().await?;
         times.reverse();
@@ -199,18 +200,18 @@ impl Store {
         self.objects.put(&object.name, object.bytes.clone()).await
     }
 
-    /// The objects of a folder whose names are numbers.
+    /// The object names in a folder that are numbers.
     pub(crate) async fn numbers(&self, folder: &str) -> Result<Vec<u64>> {
         let names = self.objects.list(folder).await?.into_keys();
         Ok(names.filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// Stores an object that is a head alone. Storing the same again is no error.
+    /// Stores an object that has only a head and no body. Storing the same contents again is not an error.
     pub(crate) async fn put_head(&self, name: &str, head: Vec<u8>) -> Result<()> {
         self.put_sealed(name, head).await.map(drop)
     }
 
-    /// Returns the object's bytes, or `None` if the store had the same head already.
+    /// Seals and stores a head. Returns the stored bytes, or `None` if the store already had the same head.
     pub(crate) async fn put_sealed(&self, name: &str, head: Vec<u8>) -> Result<Option<Bytes>> {
         let bytes = Bytes::from(self.cipher.seal(name).finish(&head, &[]));
         match self.objects.put(name, bytes.clone()).await {
@@ -227,7 +228,7 @@ impl Store {
         self.cipher.open(name, &bytes)
     }
 
-    /// A head that is JSON.
+    /// Reads an object whose head is a JSON document.
     pub(crate) async fn document<T: DeserializeOwned + Send + 'static>(
         &self,
         name: &str,
@@ -272,12 +273,12 @@ async fn read_marker(objects: &Arc<Objects>, cluster_id: Option<&str>) -> Result
     Ok(marker)
 }
 
-/// Some S3 servers ignore `If-None-Match`.
+/// Checks that the store refuses to overwrite an object. Some S3 servers ignore `If-None-Match`.
 async fn check_put_if_absent(objects: &Arc<Objects>) -> Result<()> {
     let name = format!("probe-{:016x}", rand::random::<u64>());
     objects.put(&name, "first".into()).await?;
     let second = objects.put(&name, "second".into()).await;
-    // Credentials that may not delete are fine.
+    // Ignore a failure: the credentials need not allow deletion.
     let _ = objects.delete(&name).await;
     match second {
         Err(StoreError::Conflict(_)) => Ok(()),

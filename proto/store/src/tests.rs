@@ -16,7 +16,7 @@ use crate::{error::Result, *};
 const PAGE: usize = 4096;
 const CLUSTER: &str = "demo-0011";
 
-/// `A` and `B` stand for the uuids of two servers.
+/// Parses a GTID set in which `A` and `B` stand for the UUIDs of two servers.
 fn set(text: &str) -> GtidSet {
     let uuid = |digit: &str| format!("{digit}e11fa47-71ca-11e1-9e33-c80aa9429562");
     text.replace('A', &uuid("1"))
@@ -25,7 +25,7 @@ fn set(text: &str) -> GtidSet {
         .unwrap()
 }
 
-/// Pages that do not compress. The same seed gives the same page, and 0 gives zeros.
+/// Generates incompressible pages. The same seed gives the same page, and seed 0 gives zeros.
 fn pages(seeds: impl IntoIterator<Item = u32>) -> Vec<u8> {
     let page = |seed: u32| {
         let mut page = vec![0; PAGE];
@@ -87,7 +87,7 @@ impl Bed {
         fs::write(self.path(name), bytes).unwrap();
     }
 
-    /// Of epoch 1, with the id `at<second>`.
+    /// A manifest of epoch 1, with the id `at<second>`.
     fn manifest(&self, second: u64, gtid: &str) -> Manifest {
         Manifest {
             id: format!("at{second}"),
@@ -141,7 +141,7 @@ impl Bed {
         Ok(bytes)
     }
 
-    /// One stream, with ten transactions in a segment. Transaction n of A is committed at second n, that of B at 100 + n.
+    /// Archives one stream, with ten transactions per segment. `A:n` commits at second n, and `B:n` at second 100 + n.
     async fn archive(
         &self,
         epoch: u64,
@@ -180,7 +180,7 @@ impl Bed {
         names
     }
 
-    /// A plan, after a look at whether its segments hold what it says.
+    /// Plans a restore, and asserts that the plan's segments lead to its target in commit order.
     async fn plan(&self, moment: Moment) -> Result<Plan> {
         let plan = self.store.plan(&self.shelf, &moment, None).await?;
         let (mut have, mut time_us) = (plan.base.gtid_low.clone(), 0);
@@ -208,7 +208,7 @@ impl Bed {
             .unwrap()
     }
 
-    /// With a grace of 10 ms.
+    /// Runs garbage collection with a grace period of 10 ms.
     async fn collect(&self, now_ms: u64, log_from_second: u64) -> Result<Collected> {
         self.store
             .collect(

@@ -24,15 +24,15 @@ mod stream;
 
 use stream::{REVOKED, Stream};
 
-/// Name look-up, connection and handshake, where the caller's endpoint has no limit of its own.
+/// The timeout for DNS lookup, connection and handshake, unless the caller's endpoint sets its own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why there is no channel.
+/// Why a gRPC channel could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct DialError {
     pub what: String,
-    /// One side refuses the other's certificate: trying again changes nothing.
+    /// Whether one side refused the other's certificate, so that a retry cannot help.
     pub refused: bool,
 }
 
@@ -43,8 +43,8 @@ pub(crate) enum Keys {
     Live(Live),
 }
 
-/// Connects to the endpoint, whose address is `http://host:port` in both cases: with TLS where there are files, else in plaintext.
-/// The files are read for each new connection.
+/// Connects with TLS if `files` is given, and otherwise in plaintext. The endpoint's address is `http://host:port` in
+/// both cases. The files are read for each new connection.
 pub fn connect(
     endpoint: Endpoint,
     files: Option<&TlsFiles>,
@@ -52,7 +52,7 @@ pub fn connect(
     connect_with(endpoint, files.cloned().map(Keys::Files))
 }
 
-/// The same for a daemon, which must still reach the coordinators while its files are broken.
+/// Like [`connect`], but with the last valid certificate, so a daemon with broken files still reaches the coordinators.
 pub fn connect_live(
     endpoint: Endpoint,
     live: Option<&Live>,
@@ -119,8 +119,8 @@ pub(crate) async fn open(keys: Keys, uri: Uri) -> io::Result<Connection> {
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::clone(&loaded.client));
     let mut stream = connector.connect(name, stream).await?;
-    // The server says only after the handshake that it refuses our certificate. It speaks first, so its first byte (which stays
-    // where it is) tells that it does not.
+    // A server refuses our certificate only after the handshake. It always sends first, so peek at its first byte to
+    // confirm that it accepted us.
     if stream.fill_buf().await?.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -145,7 +145,7 @@ pub async fn presented_id(address: &str, live: &Live, limit: Duration) -> Option
     Some(opened.ok()?.ok()?.into_inner().id)
 }
 
-/// What an error of a channel means, in words.
+/// Turns a channel's error into a readable explanation.
 pub fn explain(error: &(dyn Error + 'static)) -> DialError {
     let mut deepest = error.to_string();
     let mut next = Some(error);
@@ -160,7 +160,7 @@ pub fn explain(error: &(dyn Error + 'static)) -> DialError {
                 deepest = "the server closed the connection at once: it is stopping, has too many connections, or does not use TLS".to_owned();
                 None
             }
-            // An error of its own inside is not its source.
+            // `io::Error::source` skips the wrapped error, so use `get_ref`.
             Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
             None => error.source(),
         };
@@ -181,7 +181,7 @@ fn of_rustls(error: &rustls::Error) -> DialError {
             AlertDescription::CertificateRequired => {
                 "the server requires a client certificate".to_owned()
             }
-            // The latter where a CA of the same name has another key.
+            // `DecryptError` occurs if a CA of the same name has a different key.
             AlertDescription::UnknownCA | AlertDescription::DecryptError => {
                 "the server does not trust the CA of the client certificate".to_owned()
             }

@@ -23,16 +23,16 @@ use crate::{
     trust::{CoordinatorOnly, Revoked, UnrevokedClients},
 };
 
-/// A certificate chain or a bundle of CAs is far smaller; what is larger was named by mistake.
+/// The size limit of a TLS file. Chains and CA bundles are far smaller, so a larger file was named by mistake.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Where they lie; PEM.
+/// The paths of a program's TLS files, all in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The program's own certificate, then those between it and the CA, if any.
+    /// The program's own certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The CAs whose certificates are accepted; two of them while one replaces the other.
+    /// The trusted CAs. There are two while one is replacing the other.
     pub ca: PathBuf,
 }
 
@@ -44,7 +44,7 @@ pub struct TlsError {
     pub what: String,
 }
 
-/// What the files held, to notice changes.
+/// The contents of the TLS files, kept to detect changes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Contents {
     certificate: Vec<u8>,
@@ -53,7 +53,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Contents that are in no file yet.
+    /// Builds the contents from strings that have not been written to files yet.
     pub fn new(certificate: &str, key: &str, ca: &str) -> Self {
         Self {
             certificate: certificate.into(),
@@ -63,30 +63,30 @@ impl Contents {
     }
 }
 
-/// Everything that follows from the files.
+/// The certificate details and TLS configurations built from the files.
 pub struct Loaded {
     pub leaf: Leaf,
-    /// For listeners that ask for a certificate; HTTP/2.
+    /// The configuration for HTTP/2 listeners that require a client certificate.
     pub mutual: Arc<ServerConfig>,
-    /// For listeners that show the own one only; HTTP/1.1.
+    /// The configuration for HTTP/1.1 listeners that do not ask for a client certificate.
     pub server_only: Arc<ServerConfig>,
-    /// For those who dial coordinators.
+    /// The configuration for connections to coordinators.
     pub client: Arc<ClientConfig>,
-    /// For those who dial MySQL servers: the CA vouches for the host's name, and no role is asked for.
+    /// The settings for connections to MySQL servers. They verify the host name against the CA, and require no role.
     pub servers: Arc<ClientConfig>,
-    /// What `mutual`, `client` and tickets refuse. It stays the same list when the files are read again.
+    /// The revocation list for `mutual`, `client` and tickets. The same list is kept when the files are reloaded.
     pub revoked: Revoked,
     clients: Arc<dyn ClientCertVerifier>,
     pub(crate) contents: Contents,
 }
 
 impl TlsFiles {
-    /// Reads the files and makes of them what listeners and clients need.
+    /// Reads the files, and builds the TLS configurations for listeners and clients.
     pub fn load(&self) -> Result<Loaded, TlsError> {
         self.build(self.read()?)
     }
 
-    /// The files as they are now.
+    /// Reads the current contents of the files.
     pub fn read(&self) -> Result<Contents, TlsError> {
         check_key_permissions(&self.key)?;
         Ok(Contents {
@@ -96,7 +96,7 @@ impl TlsFiles {
         })
     }
 
-    /// Checks contents and builds from them.
+    /// Validates the contents, and builds the TLS configurations from them.
     pub fn build(&self, contents: Contents) -> Result<Loaded, TlsError> {
         self.build_with(contents, Revoked::default())
     }
@@ -111,7 +111,7 @@ impl TlsFiles {
         let leaf = Leaf::read(&chain[0]).map_err(|what| unusable(&self.certificate, what))?;
         let key = PrivateKeyDer::from_pem_slice(&contents.key)
             .map_err(|error| unusable(&self.key, format!("contains no private key: {error}")))?;
-        // Says so where the key is not that of the certificate.
+        // Give a clear error if the key does not match the certificate.
         CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).map_err(|error| {
             let certificate = self.certificate.display();
             unusable(
@@ -166,7 +166,7 @@ impl TlsFiles {
         Ok(roots)
     }
 
-    /// A certificate of another CA would be refused by everybody else, so it is refused here, where one can see why.
+    /// Verifies our own certificate against our CAs. Peers would refuse one from another CA; failing here shows why.
     fn check_own(
         &self,
         clients: &dyn ClientCertVerifier,
@@ -190,7 +190,7 @@ impl TlsFiles {
 }
 
 impl Loaded {
-    /// Whether the own certificate is that of the role, as a sentence if not.
+    /// Fails with an explanation unless our own certificate has this role.
     pub fn require(&self, files: &TlsFiles, role: Role) -> Result<(), TlsError> {
         if self.leaf.identity.role == Some(role) {
             return Ok(());
@@ -202,7 +202,7 @@ impl Loaded {
         Err(unusable(&files.certificate, what))
     }
 
-    /// Seconds until the own certificate expires; negative afterwards.
+    /// Seconds until our own certificate expires; negative if it has expired.
     pub fn remaining_s(&self) -> i64 {
         self.leaf.expires_unix_s.saturating_sub(unix_now_s())
     }
@@ -218,13 +218,13 @@ impl Loaded {
     }
 }
 
-/// The wall clock; certificates know no other.
+/// The current Unix time in seconds. Certificate validity is defined by the wall clock.
 pub(crate) fn unix_now_s() -> i64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// The own certificate with its key.
+/// Our own certificate chain and its key.
 struct Own {
     provider: Arc<CryptoProvider>,
     chain: Vec<CertificateDer<'static>>,
@@ -254,7 +254,7 @@ impl Own {
                 config
             }
         };
-        // A resumed session would not show its certificate again. Connections last, so nothing is lost.
+        // Disable session resumption, which skips the client's certificate. Connections last long, so it costs nothing.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(Arc::new(config))
@@ -271,7 +271,7 @@ impl Own {
         Ok(Arc::new(config))
     }
 
-    /// Servers know an account by its password: nothing of our own is shown.
+    /// The configuration for MySQL servers. They authenticate by password, so no client certificate is sent.
     fn to_servers(&self, servers: Arc<WebPkiServerVerifier>) -> Result<Arc<ClientConfig>, Error> {
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_safe_default_protocol_versions()?
@@ -289,7 +289,7 @@ fn unusable(path: &Path, what: String) -> TlsError {
     }
 }
 
-/// A PEM file, without the byte order mark behind which no parser would find its first section.
+/// Reads a PEM file and strips any byte order mark, which would hide the first section from the parser.
 pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let read = || -> io::Result<Vec<u8>> {
         if fs::metadata(path)?.len() > FILE_BYTES_MAX {
@@ -305,7 +305,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 fn check_key_permissions(path: &Path) -> Result<(), TlsError> {
-    // What cannot be looked at cannot be read either; reading says why.
+    // If the metadata cannot be read, neither can the file, and that read reports the error.
     let mode = fs::metadata(path).map_or(0, |metadata| metadata.permissions().mode());
     if mode & 0o077 == 0 {
         return Ok(());
@@ -317,7 +317,7 @@ fn check_key_permissions(path: &Path) -> Result<(), TlsError> {
     Err(unusable(path, what))
 }
 
-/// At least one.
+/// Parses the certificates of a PEM file, and fails if there are none.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_do_not_fit_are_named() {
+    fn an_unusable_or_mismatched_tls_file_is_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let (ca, other) = (Ca::new(), Ca::new());
         let files = ca
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_certificate_can_be_loaded_and_is_accepted_by_nobody() {
+    fn an_expired_certificate_can_be_loaded_but_is_not_accepted_from_a_peer() {
         let dir = tempfile::tempdir().unwrap();
         let ca = Ca::new();
         let leaf = ca.leaf("agent", "a", &["localhost"], -60);

@@ -39,32 +39,32 @@ mod gate;
 use connection::Wire;
 use gate::{Gate, Held, Slot};
 
-/// Connections that wait for the server to take them: it takes them at once, so more would mean that it hangs.
+/// The queue length for accepted connections. The server takes them at once, so a longer queue would mean it is hung.
 const READY_MAX: usize = 64;
-/// After an error of accept, which mostly means that file descriptors have run out.
+/// The pause after an `accept` error, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How connections begin.
+/// How a listener secures its connections.
 #[derive(Clone)]
 pub enum Mode {
-    /// Everybody is believed; for loopback.
+    /// No TLS, and every client is trusted. Meant for loopback.
     Plaintext,
-    /// Both sides show a certificate.
+    /// Both sides present a certificate.
     Mutual(Live),
-    /// Only the server shows one.
+    /// Only the server presents a certificate.
     ServerOnly(Live),
 }
 
-/// The connections of a port; dropping it closes the port.
+/// The incoming connections of a listening port. Dropping it closes the port.
 pub struct Incoming {
     ready: mpsc::Receiver<Connection>,
     local: SocketAddr,
     gate: Arc<Gate>,
-    /// Holds the port; goes on while somebody asks for the next connection.
+    /// The accept loop, which owns the socket. It runs only while the caller polls for the next connection.
     accepting: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// Tells who is connected to a listener.
+/// Reports which certificate holders are connected to a listener.
 #[derive(Clone)]
 pub struct Holders(Arc<Gate>);
 
@@ -76,7 +76,7 @@ impl Holders {
 }
 
 impl Incoming {
-    /// Takes connections from now on. `name` is the listener's in metrics.
+    /// Starts accepting connections. `name` labels the listener in metrics.
     pub fn start(
         listener: TcpListener,
         mode: Mode,
@@ -107,7 +107,7 @@ impl Incoming {
     }
 
     fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<Connection> {
-        // It has no end.
+        // The accept loop never completes, so its result can be ignored.
         let _ = self.accepting.as_mut().poll(cx);
         match self.ready.poll_recv(cx) {
             Poll::Ready(Some(connection)) => Poll::Ready(connection),
@@ -146,7 +146,7 @@ impl axum::extract::connect_info::Connected<axum::serve::IncomingStream<'_, Inco
     }
 }
 
-/// What the accepting task and its handshakes share.
+/// The state shared by the accept loop and its handshake tasks.
 struct ListenerState {
     mode: Mode,
     gate: Arc<Gate>,
@@ -188,7 +188,7 @@ impl ListenerState {
         address: SocketAddr,
         handshakes: &mut JoinSet<()>,
     ) {
-        // Only fails where the connection is gone again; then the next step says so.
+        // This fails only if the connection has already closed, which the next step reports.
         drop(stream.set_nodelay(true));
         let slot = match self.gate.enter(address.ip()) {
             Ok(slot) => slot,
@@ -224,7 +224,7 @@ impl ListenerState {
         drop(self.ready.send(connection).await);
     }
 
-    /// The handshake, then the way in.
+    /// Performs the TLS handshake, then admits the connection if the limits allow it.
     async fn greet(
         &self,
         stream: TcpStream,
@@ -256,7 +256,7 @@ impl ListenerState {
             return self.metrics.refused(self.name, "handshake_failed");
         }
         let identity = leaf.as_ref().map(|leaf| leaf.identity.clone());
-        // The members of the group are never kept out by a crowd of others.
+        // Coordinators are exempt from the connection limits, so that other clients cannot crowd them out.
         let member = identity.as_ref().and_then(|it| it.role) == Some(Role::Coordinator);
         if let Err(reason) = slot.open(member) {
             return self.metrics.refused(self.name, reason);
@@ -270,7 +270,7 @@ impl ListenerState {
                 expires_unix_s: leaf.expires_unix_s,
                 ended: ended.clone(),
             });
-            // It may have been revoked since the handshake checked it.
+            // The certificate may have been revoked since the handshake checked it.
             if loaded.revoked.contains(&leaf.identity.id) {
                 ended.cancel();
             }
@@ -297,7 +297,7 @@ impl ListenerState {
     }
 }
 
-/// The newer contents of the files, if there are files.
+/// Waits for the TLS files to be reloaded, and returns the new contents. Without TLS it never returns.
 async fn newer(live: &mut Option<Live>) -> Arc<Loaded> {
     match live {
         Some(live) => {

@@ -13,21 +13,21 @@ use crate::{
     trust::Revoked,
 };
 
-/// How soon changed files are noticed.
+/// The interval between checks for changed files.
 pub const CHECK_PERIOD: Duration = Duration::from_secs(2);
-/// A certificate that ends within this time is worth a warning each time it is looked at for that.
+/// A warning is logged for a certificate that expires within this time.
 const EXPIRES_SOON_S: i64 = 7 * 24 * 3_600;
-/// How often the log repeats that a certificate ends or has ended.
+/// How often the warning about an expiring or expired certificate is repeated.
 const WARN_PERIOD: Duration = Duration::from_secs(3_600);
 
-/// The newest usable contents of the files.
+/// The most recent valid contents of the TLS files.
 #[derive(Clone)]
 pub struct Live {
     newest: watch::Receiver<Arc<Loaded>>,
 }
 
 impl Live {
-    /// Reads the files and goes on looking at them as long as anybody holds this value. The certificate must be of that role.
+    /// Loads the files and watches them until this value's last clone is dropped. The certificate must have this role.
     pub async fn start(files: TlsFiles, role: Role, metrics: TlsMetrics) -> Result<Self, TlsError> {
         let loaded = files.load()?;
         loaded.require(&files, role)?;
@@ -46,7 +46,7 @@ impl Live {
         Ok(Self { newest })
     }
 
-    /// What is in use now.
+    /// The TLS configuration currently in use.
     pub fn current(&self) -> Arc<Loaded> {
         self.newest.borrow().clone()
     }
@@ -56,7 +56,7 @@ impl Live {
         self.newest.borrow().revoked.clone()
     }
 
-    /// Returns once something newer than what was seen last is in use; never if nothing will be.
+    /// Waits until newer files than those last seen are in use. Never returns if the watcher has stopped.
     pub async fn changed(&mut self) {
         if self.newest.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -69,7 +69,7 @@ struct Watcher {
     role: Role,
     metrics: TlsMetrics,
     newest: watch::Sender<Arc<Loaded>>,
-    /// Why the files could not be used at the last look, and whether that was logged.
+    /// Why the files were unusable at the last check, and whether that has been logged.
     refused: Option<(TlsError, bool)>,
 }
 
@@ -101,7 +101,7 @@ impl Watcher {
             loaded.require(&files, role)?;
             Ok(Some(loaded))
         };
-        // The task only fails where the runtime ends.
+        // The task fails only when the runtime is shutting down.
         let Ok(outcome) = spawn_blocking(load).await else {
             return;
         };
@@ -129,7 +129,7 @@ impl Watcher {
         self.metrics.certificate_reload_failed.set(0);
     }
 
-    /// Between the writing of one file and the next they do not fit: what is still so at the next look is told, once.
+    /// Logs an error once, if it is still there at the next check. Files briefly mismatch when replaced one by one.
     fn unusable(&mut self, why: TlsError) {
         match &mut self.refused {
             Some((before, logged)) if *before == why => {

@@ -7,7 +7,7 @@ use prometheus_client::{
 
 type Labels = Vec<(&'static str, &'static str)>;
 
-/// Cheap to clone; all clones count together.
+/// The TLS metrics. Cloning is cheap, and all clones share the same counters.
 #[derive(Clone, Debug, Default)]
 pub struct TlsMetrics {
     connections: Family<Labels, Gauge>,
@@ -18,7 +18,7 @@ pub struct TlsMetrics {
 }
 
 impl TlsMetrics {
-    /// Shows them from now on.
+    /// Adds the metrics to a registry.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "connections",
@@ -54,7 +54,7 @@ impl TlsMetrics {
             .clone()
     }
 
-    /// Counts a connection that was not let in.
+    /// Counts a refused connection.
     pub fn refused(&self, listener: &'static str, reason: &'static str) {
         let labels = vec![("listener", listener), ("reason", reason)];
         self.refused.get_or_create(&labels).inc();

@@ -20,10 +20,10 @@ use x509_parser::{
     x509::AttributeTypeAndValue,
 };
 
-/// The longest name that is shown; longer ones are cut.
+/// The maximum length of a displayed name. Longer names are truncated.
 const NAME_LENGTH_MAX: usize = 64;
 
-/// What the holder of a certificate is.
+/// The role of a certificate's holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     Agent,
@@ -33,10 +33,9 @@ pub enum Role {
 }
 
 impl Role {
-    /// All of them.
     pub const ALL: [Role; 4] = [Role::Agent, Role::Coordinator, Role::Operator, Role::Viewer];
 
-    /// As it stands in certificates.
+    /// The role's name, as it appears in a certificate's OU.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Agent => "agent",
@@ -67,13 +66,13 @@ impl FromStr for Role {
 /// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// None: the subject has no OU, several roles, or one that is not known.
+    /// The holder's role. `None` if the subject has no OU, several roles or an unknown role.
     pub role: Option<Role>,
-    /// The OU as it stands there, for messages.
+    /// The OU as it appears in the certificate, for messages.
     pub unit: Arc<str>,
     pub name: Arc<str>,
-    /// Names the certificate when it is revoked. It is made from the public key and not from the whole certificate,
-    /// because anybody can rewrite an ECDSA signature so that it has other bytes and is still valid.
+    /// The id by which the certificate is revoked. It is derived from the public key rather than the whole certificate,
+    /// because anyone can change the bytes of an ECDSA signature and keep it valid.
     pub id: Arc<str>,
     /// The id of the console link through which a browser acts for the holder.
     pub link: Option<Arc<str>>,
@@ -90,16 +89,16 @@ impl fmt::Display for Identity {
     }
 }
 
-/// What a certificate says of itself.
+/// The fields of a certificate. They are not verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
     pub identity: Identity,
-    /// Names and addresses under which its holder is reached.
+    /// The host names and IP addresses for which the certificate is valid.
     pub hosts: Vec<String>,
     pub starts_unix_s: i64,
-    /// The end of its validity.
+    /// When the certificate expires.
     pub expires_unix_s: i64,
-    /// It may sign others.
+    /// Whether this is a CA certificate.
     pub is_authority: bool,
     subject: Vec<u8>,
     issuer: Vec<u8>,
@@ -108,7 +107,7 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    /// Reads it; the reason if it is no certificate.
+    /// Parses a DER certificate. The error says why it is invalid.
     pub fn read(der: &[u8]) -> Result<Self, String> {
         let (_, certificate) = parse_x509_certificate(der)
             .map_err(|error| format!("is not a certificate: {error}"))?;
@@ -155,7 +154,7 @@ impl Leaf {
         CertificateDer::pem_slice_iter(pem).map(read).collect()
     }
 
-    /// Whether the other one claims to have signed it; what it says of itself is not proven here.
+    /// Whether this certificate names `authority` as its issuer. The signature is not verified.
     pub fn is_signed_by(&self, authority: &Leaf) -> bool {
         let same_key = match (&self.issuer_key_id, &authority.key_id) {
             (Some(mine), Some(theirs)) => mine == theirs,
@@ -164,13 +163,13 @@ impl Leaf {
         self.issuer == authority.subject && same_key
     }
 
-    /// From when to when it is good, as a span.
+    /// The length of the certificate's validity period.
     pub fn valid(&self) -> Duration {
         let seconds = self.expires_unix_s.saturating_sub(self.starts_unix_s);
         Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     }
 
-    /// The end of its validity.
+    /// When the certificate expires.
     pub fn expires(&self) -> SystemTime {
         let seconds = u64::try_from(self.expires_unix_s).unwrap_or(0);
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
@@ -214,7 +213,7 @@ fn issuer_key_id(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
     })
 }
 
-/// Whoever made the certificate chose these words, and they go into logs: no control characters, not without end.
+/// An attribute's text, truncated and without control characters, because it is untrusted and appears in logs.
 fn text(attribute: &AttributeTypeAndValue<'_>) -> String {
     let text = attribute.as_str().unwrap_or_default();
     let shown = |c: char| if c.is_control() { '_' } else { c };
@@ -227,7 +226,7 @@ mod tests {
     use crate::tests::Ca;
 
     #[test]
-    fn the_subject_says_who_it_is() {
+    fn role_and_name_are_read_from_the_subject() {
         let ca = Ca::new();
         for (unit, role) in [
             ("agent", Some(Role::Agent)),

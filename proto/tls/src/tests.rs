@@ -35,7 +35,7 @@ impl Ca {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// A certificate that ends in so many seconds, or ended so long ago.
+    /// Issues a certificate that expires in `seconds`, or has already expired if that is negative.
     pub fn leaf(&self, unit: &str, name: &str, hosts: &[&str], seconds: i64) -> Issued {
         let hosts: Vec<_> = hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).unwrap();
@@ -65,7 +65,7 @@ impl Ca {
 }
 
 impl Issued {
-    /// Writes it with the CAs that its holder accepts.
+    /// Writes the certificate, its key and the trusted CAs to `dir`.
     pub fn write(&self, dir: &Path, accepted: &[&Ca]) -> TlsFiles {
         fs::create_dir_all(dir).unwrap();
         let files = TlsFiles {

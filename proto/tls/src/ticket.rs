@@ -9,21 +9,21 @@ use crate::{
     role::{Identity, Leaf, id_of},
 };
 
-/// One shift.
+/// The lifetime of a ticket: one work shift.
 pub const LASTS_S: i64 = 12 * 3_600;
-/// By so much the signer's clock may be ahead.
+/// How far ahead the signer's clock may be.
 const SKEW_S: i64 = 600;
-/// No ticket that is accepted now lasts longer.
+/// The maximum remaining lifetime of a ticket that is accepted.
 pub const LASTS_S_MAX: i64 = LASTS_S + SKEW_S;
-/// What a cookie holds.
+/// The size limit of a ticket, which must fit in a cookie.
 const BYTES_MAX: usize = 4_000;
 
-/// No handshake of TLS signs such a text.
+/// The text that a ticket signs. It cannot be confused with anything that a TLS handshake signs.
 fn message(ends_unix_s: i64) -> String {
     format!("vitrail console ticket 1, until {ends_unix_s}")
 }
 
-/// The id comes from what the signature proves and not from the ticket's text, which has many valid spellings.
+/// The ticket's identity. Its id is derived from the signed facts, because the same ticket has many valid encodings.
 fn identity(ends_unix_s: i64, signer: &[u8]) -> Option<Identity> {
     let holder = Leaf::read(signer).ok()?.identity;
     let link = format!("{}, of {}", message(ends_unix_s), holder.id);
@@ -33,7 +33,7 @@ fn identity(ends_unix_s: i64, signer: &[u8]) -> Option<Identity> {
     })
 }
 
-/// Whose ticket it claims to be, and its id. Nothing is verified.
+/// The holder and id that a ticket claims. Nothing is verified.
 pub fn describe(ticket: &str) -> Option<Identity> {
     let mut parts = ticket.split('.');
     let ends = parts.next()?.parse().ok()?;
@@ -41,7 +41,7 @@ pub fn describe(ticket: &str) -> Option<Identity> {
 }
 
 impl Loaded {
-    /// A ticket of this certificate's holder; None where its key cannot sign.
+    /// Creates a ticket for this certificate's holder. Returns `None` if its key cannot sign.
     pub fn ticket(&self) -> Option<String> {
         self.ticket_until(unix_now_s() + LASTS_S)
     }
@@ -64,7 +64,7 @@ impl Loaded {
         Some(parts.join("."))
     }
 
-    /// Who signed a ticket, if it lasts, is not revoked, and that certificate is accepted.
+    /// The signer of a ticket, if the ticket has not expired or been revoked, and the signer's certificate is accepted.
     pub fn holder_of(&self, ticket: &str) -> Option<Identity> {
         let mut parts = ticket.split('.');
         let ends: i64 = parts.next()?.parse().ok()?;
@@ -98,7 +98,7 @@ mod tests {
     use crate::tests::Ca;
 
     #[test]
-    fn only_a_fresh_ticket_of_an_accepted_holder_counts() {
+    fn only_an_unexpired_ticket_from_a_trusted_certificate_is_accepted() {
         let (ca, other, dir) = (Ca::new(), Ca::new(), tempfile::tempdir().unwrap());
         let holder = |ca: &Ca, role, seconds| {
             ca.leaf(role, "x", &[], seconds)
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_ticket_is_refused_in_every_spelling() {
+    fn a_revoked_ticket_is_refused_in_every_encoding() {
         let (ca, dir) = (Ca::new(), tempfile::tempdir().unwrap());
         let holder = |role| {
             ca.leaf(role, "x", &[], 600)

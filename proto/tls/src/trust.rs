@@ -19,11 +19,11 @@ mod revoked;
 pub use revoked::Revoked;
 pub(crate) use revoked::UnrevokedClients;
 
-/// Checks as usual, then the list of revoked certificates and the role.
+/// A server verifier that does the standard checks, then checks the revocation list and the coordinator role.
 #[derive(Debug)]
 pub struct CoordinatorOnly(pub Arc<WebPkiServerVerifier>, pub Revoked);
 
-/// The certificate is genuine and of another role.
+/// The error for a valid certificate that has the wrong role.
 #[derive(Debug)]
 pub struct WrongRole(pub String);
 

@@ -21,15 +21,16 @@ use tables::KnownColumns;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// One operator in Vitess, and ours reaches the same shards.
+    /// Vitess' plan has a single operator, and our plan reaches the same shards.
     Same,
-    /// Another plan with the right answer.
+    /// Our plan differs from Vitess', but gives the right result.
     Better,
     Refused,
     Wrong,
-    /// It is taken, with another plan than in Vitess, and there is no answer to compare: it is no query, or names no table.
+    /// The statement is accepted with a different plan than Vitess', but has no result to compare: it is not a query,
+    /// or names no table.
     Other,
-    /// The server itself does not take it with the tables that were made.
+    /// MySQL itself rejects the statement on the generated tables.
     Invalid,
 }
 
@@ -45,7 +46,7 @@ const VERDICTS: [(Verdict, &str); 6] = [
 type Counts = BTreeMap<Verdict, usize>;
 type Table = BTreeMap<String, Counts>;
 
-/// Where a file of cases belongs.
+/// A file of test cases, with the vschema and session settings that it needs.
 struct File<'a> {
     name: &'a str,
     vschema: &'a str,
@@ -55,7 +56,7 @@ struct File<'a> {
     cases: Vec<Json>,
 }
 
-/// What has to be reached, by the types of Vitess' plans: the verdicts that count, and their share of all cases of those types.
+/// The pass targets: Vitess' plan types, the verdicts that pass, and the required percentage of cases of those types.
 const GOALS: [(&[&str], &[Verdict], usize); 3] = [
     (&["Passthrough", "Local", "DirectDDL"], &[Verdict::Same], 97),
     (
@@ -66,7 +67,8 @@ const GOALS: [(&[&str], &[Verdict], usize); 3] = [
     (&["Join"], &[Verdict::Same, Verdict::Better], 80),
 ];
 
-/// Runs all cases of a folder and prints tables of them; those of some verdicts may be shown. Returns whether none is wrong.
+/// Runs all cases in a folder and prints summary tables, plus the cases whose verdict is in `shown`. Returns true if
+/// none is wrong.
 pub async fn cases(server: &Server, folder: &Path, shown: &[String], sets: usize) -> Result<bool> {
     let context = read(&folder.join("plans/context.tsv"))?;
     let known = KnownColumns::read(&folder.join("schemas"))?;
@@ -142,7 +144,7 @@ fn files<'a>(folder: &Path, context: &'a str) -> Result<Vec<File<'a>>> {
             cases: serde_json::from_str(&text).with_context(|| name.to_owned())?,
         });
     }
-    // Those of one vschema use the same tables.
+    // Group the files by vschema, because those with the same one share their tables.
     files.sort_by_key(|it| it.vschema);
     Ok(files)
 }

@@ -68,7 +68,7 @@ enum Command {
 /// Does what the arguments say. Ends with 1 if an answer is wrong.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run() -> ExitCode {
-    // Whatever ends it, the server and its folder go with it.
+    // However the command ends, the server is stopped and its folder is deleted.
     let judged = tokio::select! {
         judged = judge(Arguments::parse().command) => judged,
         ended = ended() => ended,

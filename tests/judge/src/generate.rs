@@ -22,23 +22,23 @@ use dice::Dice;
 use expression::Writer;
 pub use tables::vschema;
 
-/// One transaction of many rows comes after so many statements. It is odd, so that they meet each number of replica sets.
+/// A many-row transaction runs after this many statements. The number is odd, so every replica set count gets some.
 const STATEMENTS_PER_TRANSACTION: usize = 199;
 
 pub struct Wish {
     pub seed: u64,
     pub statements: usize,
-    /// After so many, other tables and rows come.
+    /// The number of statements after which new tables and rows are generated.
     pub block: usize,
     pub shards: Vec<usize>,
     pub sets: Vec<usize>,
-    /// It answers in place of the interpreter on one server; shards and sets are then those of its cluster.
+    /// A real router to test instead of the interpreter on one server. Its cluster decides the shards and replica sets.
     pub router: Option<Opts>,
-    /// No statement begins after so long.
+    /// No new statement is started after this time.
     pub time_max: Duration,
 }
 
-/// Compares them all and tells of what is wrong as it comes.
+/// Generates statements, compares their results, and prints each mismatch as it is found.
 pub async fn generate(wish: &Wish) -> Result<Report> {
     let mut server = Server::start().await?;
     let has_vectors = server.connect("").await?.server_version().0 >= 9;
@@ -97,7 +97,7 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
     Ok(report)
 }
 
-/// The kind of a refusal, without the names in it.
+/// A refusal's message with table and column names removed, for grouping refusals by kind.
 pub fn reason(text: &str) -> String {
     let words = text.split(' ').map(|word| {
         let bare = word.trim_matches(|it: char| !it.is_alphanumeric() && it != '_');

@@ -11,20 +11,20 @@ use vt_sql::{
 
 use crate::statement_result::{Difference, StatementResult, run};
 
-/// So many orders are tried.
+/// The number of row orders that are tried.
 const ORDERS: usize = 24;
-/// One `A` among many `a` seldom comes first in its group.
+/// More orders are tried for strings that collate as equal, as one `A` among many `a` seldom comes first in its group.
 const ORDERS_FOR_EQUAL_TEXTS: usize = 240;
 
-/// Errors that depend on which rows the server looks at first, or at all: out of range, bad JSON, the time limit.
+/// Errors that depend on which rows the server reads, and in which order: out of range, invalid JSON, the time limit.
 const BY_CHANCE: [u16; 10] = [3024, 1690, 3140, 3141, 3143, 3146, 3156, 1292, 3854, 1242];
 
-/// A string that is no time is compared with one.
+/// MySQL's error for comparing a time with a string that is not a valid time.
 const BAD_TIME: u16 = 1525;
 
-/// Why nothing can be said, if one answer is such an error: the server may come to it or not, by its plan for the statement.
+/// Why two results cannot be compared, if one is an error that occurs or not depending on the server's query plan.
 pub fn by_chance(expected: &StatementResult, found: &StatementResult) -> Option<String> {
-    // The name of no column: a grouped AVG has overflowed the server's own temporary table.
+    // There is no column name if a grouped AVG has overflowed the server's internal temporary table.
     if matches!(expected, StatementResult::Failed { code: 1264, message } if message.contains("column '(null)'"))
     {
         return Some("error 1264 of a temporary table, only on one server".to_owned());
@@ -37,8 +37,8 @@ pub fn by_chance(expected: &StatementResult, found: &StatementResult) -> Option<
         })
 }
 
-/// The same of an UPDATE or DELETE that fails to store a value in a column which it does not set: the server has tried to look that value
-/// up in an index, as it does or not by the number of rows.
+/// Like `by_chance`, for an UPDATE or DELETE that fails to store a value in a column that it does not set. The error
+/// comes from an index lookup, which the server uses or not depending on the row count.
 pub fn by_index(sql: &str, expected: &StatementResult, found: &StatementResult) -> Option<String> {
     let is_lookup = |outcome: &StatementResult| {
         let StatementResult::Failed {
@@ -68,23 +68,23 @@ fn bare(table: &str) -> &str {
 
 pub struct ReorderedTables {
     conn: Conn,
-    /// With their keyspaces.
+    /// The table names, qualified with their keyspaces.
     tables: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Judgement {
     Right,
-    /// The server's own answers differ, and this one is none of them.
+    /// The server's own results vary, and this result matches none of them.
     Open(String),
-    /// The server contradicts itself: it has this answer too when it reads the whole tables through derived ones, or both answers are the
-    /// same once it does not transform subqueries.
+    /// The server contradicts itself: it returns this result too when it reads the tables through derived tables, or
+    /// both results match once its subquery transformations are off.
     Fault,
     Wrong,
 }
 
 impl ReorderedTables {
-    /// Makes empty copies of these tables, without keys: so rows lie as they come.
+    /// Creates empty copies of these tables. They have no keys, so rows stay in insertion order.
     pub async fn new(mut conn: Conn, tables: Vec<String>) -> Result<Self> {
         conn.query_drop(
             "DROP DATABASE IF EXISTS reordered; CREATE DATABASE reordered; USE reordered",
@@ -107,19 +107,19 @@ impl ReorderedTables {
         Ok(ReorderedTables { conn, tables })
     }
 
-    /// Gives its session the settings of those that are compared.
+    /// Applies a SET statement, so that this session has the same settings as the compared sessions.
     pub async fn set(&mut self, sql: &str) -> Result<()> {
         Ok(self.conn.query_drop(sql).await?)
     }
 
-    /// Judges an answer that is not the expected one.
+    /// Classifies a result that differs from the expected one.
     pub async fn judge(
         &mut self,
         sql: &[u8],
         expected: &StatementResult,
         found: &StatementResult,
     ) -> Result<Judgement> {
-        // Of several mistakes in a statement, the server tells of the one that it meets first.
+        // If a statement has several errors, the server reports whichever it finds first.
         if expected.code().is_some() && found.code().is_some() {
             return Ok(Judgement::Open(
                 "a query fails with another error".to_owned(),
@@ -206,7 +206,7 @@ impl ReorderedTables {
         })
     }
 
-    /// For an answer whose columns have other names than the expected ones.
+    /// Classifies a result whose column names differ from the expected ones.
     pub async fn judge_names(&mut self, sql: &[u8], found: &StatementResult) -> Result<Judgement> {
         let text = self.for_copies(sql);
         self.copy(&text, 0).await?;
@@ -239,7 +239,7 @@ impl ReorderedTables {
         run(&mut self.conn, &text).await
     }
 
-    /// When MySQL merges a derived table into the query around it, it may lose or confuse the names of its columns.
+    /// Runs a query with `derived_merge` off. When MySQL merges a derived table, it may lose or confuse column names.
     async fn run_unmerged(&mut self, sql: &[u8]) -> Result<StatementResult> {
         self.set("SET optimizer_switch = 'derived_merge=off'")
             .await?;
@@ -249,7 +249,7 @@ impl ReorderedTables {
         Ok(outcome)
     }
 
-    /// Fills the copies that a text names.
+    /// Refills the table copies that `text` uses, in the row order that `number` selects.
     async fn copy(&mut self, text: &str, number: usize) -> Result<()> {
         let order = match number {
             0 => "1".to_owned(),
@@ -259,7 +259,7 @@ impl ReorderedTables {
         for table in self.tables.iter().filter(|it| text.contains(bare(it))) {
             let copy = bare(table);
             self.conn.query_drop(format!("DELETE FROM {copy}")).await?;
-            // The tables have values that a strict server does not take again.
+            // IGNORE is needed because the tables have values that strict mode would reject.
             self.conn
                 .query_drop(format!(
                     "INSERT IGNORE INTO {copy} SELECT * FROM {table} ORDER BY {order}"
@@ -270,8 +270,8 @@ impl ReorderedTables {
     }
 }
 
-/// The same query, where no equality of two columns can use an index. MySQL's automatic indexes on derived tables miss rows whose values
-/// have another type.
+/// Rewrites a query so that no equality of two columns can use an index. MySQL's automatic indexes on derived tables
+/// miss rows whose values have another type.
 fn without_index_lookups(sql: &[u8]) -> Vec<u8> {
     let mut text = sql.to_vec();
     let Ok(tree) = parse(sql, &LexOptions::default(), Modes::default()) else {
@@ -293,19 +293,19 @@ fn without_index_lookups(sql: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Whether the rows themselves have an order that was asked for.
+/// Whether the outermost query has an ORDER BY that really sorts its rows.
 pub fn has_order(sql: &[u8]) -> bool {
     let tree = parse(sql, &LexOptions::default(), Modes::default());
     tree.is_ok_and(|tree| {
         let order = tree.child(tree.root(), |it| it == NodeKind::OrderBy);
         let sorts = order.into_iter().flat_map(|it| tree.children(it));
         let mut values = sorts.flat_map(|it| tree.children(it));
-        // `ORDER BY NULL` is how people once said that they need none.
+        // `ORDER BY NULL` is an old idiom for "do not sort".
         values.any(|it| tree.kind(it) != NodeKind::Literal(Literal::Null))
     })
 }
 
-/// Whether two answers with the same rows are sorted by the same values. None: those are not among the columns.
+/// Whether two results with the same rows have the same sequence of sort keys. `None` if the keys are not selected.
 pub fn is_sorted_alike(
     sql: &[u8],
     expected: &StatementResult,
@@ -315,11 +315,11 @@ pub fn is_sorted_alike(
         return Some(true);
     }
     let places = sorted_places(sql, expected)?;
-    // Texts that are equal to their collation may come in any order.
+    // Strings that are equal under their collation may come in any order.
     Some(expected.folded().has_same(&found.folded(), &places))
 }
 
-/// The columns of an answer by which it is sorted. None: it is sorted by something else, too.
+/// The indexes of the result columns that the query sorts by. `None` if it also sorts by something else.
 fn sorted_places(sql: &[u8], outcome: &StatementResult) -> Option<Vec<usize>> {
     let StatementResult::Rows { columns, .. } = outcome else {
         return None;

@@ -18,9 +18,9 @@ use vt_sql::{LexOptions, Traits, classify, syntax::Modes};
 use crate::statement_result::{StatementResult, run};
 use crate::world::World;
 
-/// With this number sequences begin, for each statement anew.
+/// The first value of every sequence. Sequences restart for each statement.
 pub const FIRST_NUMBER: u64 = 1000;
-/// Statements take these in turn, so that small tables take the paths of large ones, and also exceed the limits.
+/// Statements use these limits in turn, so that small tables exercise the code for large ones and exceed the limits.
 const KEY_LIMITS: [KeyLimits; 5] = [
     limits(1_000, true),
     limits(6, true),
@@ -41,16 +41,16 @@ pub struct OneServer {
     pub conn: Conn,
     schema: String,
     numbers: u64,
-    /// What servers got for the last statement.
+    /// The SQL sent for the last statement, each with the index of its replica set.
     sent: Vec<(usize, Vec<u8>)>,
-    /// The schemas that those statements name.
+    /// The schemas that the SQL in `sent` names.
     pub reached: BTreeSet<String>,
-    /// The planner ended the last statement itself.
+    /// Whether the planner itself refused the last statement.
     pub has_refused: bool,
-    /// The paths for large tables that it took.
+    /// The planner's large-table strategies that the last statement used.
     pub paths: BTreeSet<&'static str>,
     leftovers: Leftovers,
-    /// What the router would answer to `FOUND_ROWS()`. None: the server knows it.
+    /// The router's result for `FOUND_ROWS()`, or `None` if the server would answer it.
     pub found_rows: Option<u64>,
 }
 
@@ -92,7 +92,7 @@ impl OneServer {
         }
     }
 
-    /// What the client sees. An error rolls the transaction back.
+    /// Runs a statement, and returns the result as a client would see it. An error rolls the transaction back.
     pub async fn run(&mut self, sql: &[u8]) -> Result<StatementResult> {
         self.sent.clear();
         self.reached.clear();
@@ -126,7 +126,7 @@ impl OneServer {
         Ok(failed)
     }
 
-    /// What was sent for the last statement, a line each.
+    /// The SQL sent for the last statement, one line per query.
     pub fn sent(&self) -> String {
         self.sent
             .iter()
@@ -145,7 +145,7 @@ impl OneServer {
     }
 
     async fn statement(&mut self, sql: &[u8]) -> Result<StatementResult, End> {
-        // The tables are small, so most statements pretend that a probe pays, and some that a count does, too.
+        // The tables are small, so lower the thresholds: most statements then use a probe query, some a row count too.
         self.world.rows_worth_a_probe = [Some(0), Some(1), Some(3), None][sql.len() % 4];
         self.world.key_limits = KEY_LIMITS[sql.len() % KEY_LIMITS.len()];
         self.found_rows = None;
@@ -196,7 +196,7 @@ impl OneServer {
         Ok(all)
     }
 
-    /// A router merges packets as they arrive, by the same comparison.
+    /// Merges sorted results with the same comparison that a router uses on arriving packets.
     async fn merge(&mut self, order: &Merged) -> Result<StatementResult, End> {
         let (mut columns, mut rows) = (Vec::new(), Vec::new());
         for part in &order.parts {
@@ -229,12 +229,12 @@ impl OneServer {
         Ok(StatementResult::Rows { columns, rows })
     }
 
-    /// Fails if the statement names a shard of another replica set than that of its part.
+    /// Sends SQL to the server. Fails if it names a shard that is not on the replica set of its `part`.
     async fn send(&mut self, part: Option<&Part>, sql: &[u8]) -> Result<StatementResult, End> {
         let first = &self.world.places[0].shards[0];
         let (set, schema) = part.map_or((first.set, &first.schema), |it| (it.set, &it.schema));
         self.sent.push((set, sql.to_vec()));
-        // The router would keep the session on its connection for good.
+        // A stored function would make the router pin the session to its connection for good, so treat it as a failure.
         if classify(sql, &LexOptions::default())
             .traits
             .contains(Traits::STORED_FUNCTION)
@@ -318,7 +318,8 @@ impl Servers for OneServer {
         self.world.learn_details(keyspace, table.to_vec(), details);
     }
 
-    /// The sequence begins anew for each statement, as that of the reference does.
+    /// Always fails: the sequence restarts above all ids for each statement, as on the unsharded side, so it never
+    /// needs raising.
     async fn raise_sequence(&mut self, (): &mut (), _: &Sequence, _: u64) -> Result<(), End> {
         Err(anyhow!("the planner raises a sequence that is past all ids").into())
     }
@@ -379,7 +380,7 @@ impl Servers for OneServer {
         Ok(())
     }
 
-    /// The test has begun one.
+    /// Does nothing, because the test has already begun a transaction.
     async fn begin(&mut self) -> Result<(), End> {
         Ok(())
     }
@@ -392,7 +393,7 @@ impl Servers for OneServer {
         false
     }
 
-    /// One connection has one transaction, so lookups share the client's.
+    /// There is only one connection, so lookups share the client's transaction.
     fn set_lookups(&mut self, _: Lookups) -> Lookups {
         Lookups::Outside
     }

@@ -7,15 +7,15 @@ use std::fmt;
 pub struct Report {
     pub compared: usize,
     pub changes: usize,
-    /// The server itself has several answers, and the plan's is another one; by reason.
+    /// Statements for which the server's own results vary and ours matches none of them, by reason.
     open: BTreeMap<String, (usize, String)>,
     pub wrong: usize,
-    /// Statements that the server refuses, too.
+    /// The number of statements that the unsharded server rejects too.
     pub failed: usize,
-    /// How often, and the shortest one.
+    /// The refused statements by reason: their count, and the shortest one.
     refused: BTreeMap<String, (usize, String)>,
     types: BTreeMap<String, (usize, String)>,
-    /// How many statements took each path of the planner that exists for large tables.
+    /// How many statements used each of the planner's large-table strategies.
     pub paths: BTreeMap<&'static str, usize>,
 }
 

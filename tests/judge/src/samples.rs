@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vt_sql::value::hex;
 
-/// In such a session all rows can be inserted, and their fingerprints mean the same on every server.
+/// Session settings under which all sample rows can be inserted, and their fingerprints are comparable between servers.
 pub const SESSION: &str =
     "SET NAMES utf8mb4, sql_mode = 'NO_ENGINE_SUBSTITUTION', time_zone = '+00:00'";
 
@@ -22,7 +22,7 @@ const DOCUMENTS: &str = r#"'null' | '"a"' | '[]' | '{"": {"a\\"b\\\\": [true, "�
 const SHAPES: &str = "ST_GeomFromText('POINT(0.1 -2)') | ST_GeomFromText('POINT(48.8566 2.3522)', 4326) \
     | ST_GeomFromText('POLYGON((0 0, 1 0, 1 1, 0 0))', 3857) | ST_GeomFromText('GEOMETRYCOLLECTION EMPTY')";
 
-/// Types, and their values with a `|` between them.
+/// The column types, each with its sample values separated by `|`.
 const COLUMNS: [(&str, &str); 41] = [
     ("TINYINT", "-128 | 127"),
     ("BOOL", "0 | 1 | 2"),
@@ -64,7 +64,7 @@ const COLUMNS: [(&str, &str); 41] = [
     ("VARCHAR(30) CHARSET latin1", LATIN),
     ("TINYTEXT CHARSET latin1", LATIN),
     ("CHAR(30) CHARSET cp1251", "'Мир' | _cp1251 x'98' | ''"),
-    // Unicode has one character for both.
+    // The cp932 codes 8790 and 81e0 map to the same Unicode character.
     (
         "VARCHAR(30) CHARSET cp932",
         "_cp932 x'8790' | _cp932 x'81e0' | '日本' | _cp932 x'835c'",
@@ -82,7 +82,7 @@ const COLUMNS: [(&str, &str); 41] = [
     ("GEOMETRY", SHAPES),
     ("POINT", "POINT(1e-300, 0.1)"),
 ];
-/// Since MySQL 9.
+/// The VECTOR column, which needs MySQL 9.
 const VECTOR: (&str, &str) = (
     "VECTOR(3)",
     "STRING_TO_VECTOR('[1.2345678, -0, 3.4028235e38]') | STRING_TO_VECTOR('[0.1]')",
@@ -93,19 +93,19 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// For a server of this version, as in `8.4.2`.
+    /// The samples for a server of this version, such as `8.4.2`.
     pub fn of(version: &str) -> Self {
         let vector = (!version.starts_with("8.")).then_some(VECTOR);
         let columns = COLUMNS.into_iter().chain(vector).collect();
         Samples { columns }
     }
 
-    /// Of all columns but `id`.
+    /// The names of all columns except `id`.
     pub fn names(&self) -> Vec<String> {
         (0..self.columns.len()).map(|it| format!("c{it}")).collect()
     }
 
-    /// What follows the table's name in CREATE TABLE.
+    /// The part of CREATE TABLE after the table's name.
     pub fn definition(&self) -> String {
         let columns = self.names().into_iter().zip(&self.columns);
         let columns: String = columns
@@ -114,7 +114,7 @@ impl Samples {
         format!("(id BIGINT PRIMARY KEY{columns}) CHARSET utf8mb4")
     }
 
-    /// Rows for an INSERT, with ids from 1 on: each listed value, a row of NULLs, and so many random rows.
+    /// Rows for an INSERT, with ids from 1: each listed value, a row of NULLs, and `random` random rows.
     pub fn rows(&self, seed: u64, random: usize) -> Vec<String> {
         let dice = &mut StdRng::seed_from_u64(seed);
         let listed: Vec<Vec<_>> = self
@@ -137,7 +137,7 @@ impl Samples {
         (0..=longest + random).map(row).collect()
     }
 
-    /// A select list that tells any two values apart, and shares no code with what carries them.
+    /// A select list that distinguishes any two values, and is independent of the code that copies them.
     pub fn fingerprint(&self) -> String {
         let list = self.names().into_iter().zip(&self.columns).map(|(name, (kind, _))| match *kind {
             "JSON" => {
@@ -154,7 +154,7 @@ impl Samples {
     }
 }
 
-/// A random value. None: only the listed ones are known to fit.
+/// A random value of this type, or `None` if only the listed values are known to be valid.
 fn any(kind: &str, dice: &mut StdRng) -> Option<String> {
     let bytes = |dice: &mut StdRng| -> Vec<u8> {
         (0..dice.random_range(0..30))

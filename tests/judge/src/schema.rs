@@ -15,12 +15,12 @@ use crate::generate::dice::Dice;
 use crate::report::Report;
 use crate::server::Server;
 
-/// It has to exist at the router, as a sharded keyspace.
+/// The keyspace for this test. It must already exist at the router, and be sharded.
 pub const KEYSPACE: &str = "changing";
-/// After so many steps come the tables of the next seed.
+/// The number of steps after which the test starts over with the next seed's tables.
 const STEPS_PER_SEED: usize = 60;
 
-/// Prints each difference, with the statements that led to it.
+/// Runs the comparison, and prints each difference with the statements that led to it.
 pub async fn compare(router: &Opts, first_seed: u64, steps: usize) -> Result<Report> {
     let server = Server::start().await?;
     let mut admin = server.connect("").await?;
@@ -52,7 +52,7 @@ pub async fn compare(router: &Opts, first_seed: u64, steps: usize) -> Result<Rep
 }
 
 async fn connect(server: &Server, router: &Opts) -> Result<Pair> {
-    // The client would go on to the socket of the server behind the router.
+    // Otherwise the client library would reconnect to the Unix socket of the server behind the router.
     let router = OptsBuilder::from_opts(router.clone())
         .prefer_socket(false)
         .db_name(Some(KEYSPACE));

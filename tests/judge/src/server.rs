@@ -13,7 +13,7 @@ impl Server {
         Ok(Self(Mysqld::start(SETTINGS).await?))
     }
 
-    /// A session in which the schema is the default one, if a name is given.
+    /// Opens a connection, with `schema` as its default database unless that is empty.
     pub async fn connect(&self, schema: &str) -> Result<Conn> {
         let schema = (!schema.is_empty()).then_some(schema);
         let options = self
@@ -22,12 +22,12 @@ impl Server {
             .db_name(schema)
             .prefer_socket(true)
             .stmt_cache_size(0)
-            // Recursive queries over odd rows may go on for ever.
+            // Recursive queries over unusual rows may never end.
             .setup(vec!["SET max_execution_time = 2000, time_zone = '+00:00'"]);
         Ok(Conn::new(options).await?)
     }
 
-    /// Whether a statement has killed it.
+    /// Whether mysqld has crashed. Waits up to 10 s for it to exit.
     pub async fn has_died(&mut self) -> bool {
         for _ in 0..100 {
             if self.0.has_exited() {
@@ -38,7 +38,7 @@ impl Server {
         false
     }
 
-    /// The end of what it wrote about itself.
+    /// The end of mysqld's error log.
     pub fn log(&self) -> String {
         self.0.log()
     }
@@ -49,12 +49,12 @@ const SETTINGS: &[&str] = &[
     "--innodb-buffer-pool-size=64M",
     "--loose-innodb-redo-log-capacity=32M",
     "--innodb-flush-log-at-trx-commit=0",
-    // One file for all tables: there are hundreds, and they come and go.
+    // One tablespace for all tables, because hundreds of them are created and dropped.
     "--innodb-file-per-table=OFF",
     "--innodb-stats-persistent=OFF",
     "--innodb-use-fdatasync=ON",
     "--innodb-flush-method=nosync",
-    // Its threads would spin while they wait.
+    // The log writer threads would use CPU in spin waits.
     "--innodb-log-writer-threads=OFF",
     "--innodb-use-native-aio=OFF",
     "--table-open-cache-instances=1",

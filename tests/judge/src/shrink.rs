@@ -6,7 +6,7 @@ use vt_sql::{
     syntax::{Modes, NodeId, NodeKind, Tree, parse},
 };
 
-/// Texts that are a little smaller than this one, the smallest first.
+/// Slightly simplified variants of the statement, the shortest first.
 pub fn smaller(sql: &[u8]) -> Vec<Vec<u8>> {
     let Ok(tree) = parse(sql, &LexOptions::default(), Modes::default()) else {
         return Vec::new();
@@ -53,7 +53,7 @@ pub fn smaller(sql: &[u8]) -> Vec<Vec<u8>> {
     texts
 }
 
-/// Whether it can stand for itself.
+/// Whether a node of this kind is complete enough to replace its parent.
 fn is_whole(kind: NodeKind) -> bool {
     !matches!(
         kind,
@@ -65,7 +65,7 @@ fn replaced(sql: &[u8], span: Span, with: &[u8]) -> Vec<u8> {
     [&sql[..span.start], with, &sql[span.end..]].concat()
 }
 
-/// Without one of its items each.
+/// Variants of the statement, each of which omits one item of `list`.
 fn with_fewer(tree: &Tree, sql: &[u8], list: NodeId) -> Vec<Vec<u8>> {
     let items: Vec<Span> = tree.children(list).map(|it| tree.span(it)).collect();
     if items.len() < 2 {

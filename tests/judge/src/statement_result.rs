@@ -26,19 +26,19 @@ pub enum StatementResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
-    /// The type as the protocol tells it.
+    /// The column's type, as the MySQL protocol reports it.
     pub shape: String,
-    /// Sums of such values depend on their order.
+    /// Whether this is a floating-point column, whose sums depend on the order of addition.
     pub is_inexact: bool,
     pub result: ResultColumn,
 }
 
-/// Runs one statement by the text protocol.
+/// Runs one statement with the text protocol.
 pub async fn run(conn: &mut Conn, sql: &[u8]) -> Result<StatementResult> {
     run_with(conn, sql, &[]).await
 }
 
-/// With values it is prepared and executed.
+/// Runs a statement. If there are `values`, it is prepared and executed with them as parameters.
 pub async fn run_with(conn: &mut Conn, sql: &[u8], values: &[Value]) -> Result<StatementResult> {
     let done = async {
         if values.is_empty() {
@@ -122,10 +122,10 @@ fn describe(column: &mysql_async::Column) -> Column {
     }
 }
 
-/// How two answers to one statement differ.
+/// How two results of one statement differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
-    /// One is an error, or another one.
+    /// Only one result is an error, or they are different errors.
     Error,
     Columns,
     Rows,
@@ -142,7 +142,7 @@ impl StatementResult {
         }
     }
 
-    /// The number of its error.
+    /// The error code, if the statement failed.
     pub fn code(&self) -> Option<u16> {
         match self {
             StatementResult::Failed { code, .. } => Some(*code),
@@ -150,12 +150,12 @@ impl StatementResult {
         }
     }
 
-    /// Whether both are the same but for the order of rows.
+    /// Whether both results are equal, ignoring the order of rows.
     pub fn is_like(&self, other: &StatementResult) -> bool {
         matches!(self.difference(other), None | Some(Difference::Order))
     }
 
-    /// Both answers without the rows that they share, unless only their order differs.
+    /// Formats both results for comparison. Shared rows are omitted, unless only the order differs.
     pub fn beside(&self, found: &StatementResult) -> String {
         let (mut one, mut other) = (self.clone(), found.clone());
         if let (
@@ -214,7 +214,7 @@ impl StatementResult {
         }
     }
 
-    /// Whether these columns have the same values, row by row.
+    /// Whether both results have the same values in the columns `places`, row by row.
     pub fn has_same(&self, other: &StatementResult, places: &[usize]) -> bool {
         let (StatementResult::Rows { columns, rows }, StatementResult::Rows { rows: others, .. }) =
             (self, other)
@@ -226,7 +226,7 @@ impl StatementResult {
         pairs.all(|(one, other)| places.iter().all(|it| one.get(*it) == other.get(*it)))
     }
 
-    /// Types of columns that a client sees otherwise, `from -> to`.
+    /// The column types that differ between the two results, each as `from -> to`.
     pub fn other_types(&self, other: &StatementResult) -> Vec<String> {
         let (
             StatementResult::Rows { columns, .. },
@@ -244,7 +244,7 @@ impl StatementResult {
             .collect()
     }
 
-    /// The same answer with texts that many collations take for equal made equal.
+    /// The same result with case, some accents and trailing spaces normalized, as many collations do.
     pub fn folded(&self) -> StatementResult {
         let StatementResult::Rows { columns, rows } = self else {
             return self.clone();
@@ -264,7 +264,7 @@ impl StatementResult {
     }
 }
 
-/// Rows with doubles cut to the digits that no order of adding changes.
+/// The rows with floating-point values rounded, so that the order of addition does not affect them.
 fn plain(columns: &[Column], rows: &[Cells]) -> Vec<Cells> {
     let cut = |(index, cell): (usize, &Option<Vec<u8>>)| {
         let bytes = cell.as_ref()?;

@@ -25,31 +25,31 @@ pub struct TestKeyspace {
 pub struct World {
     pub places: Vec<TestKeyspace>,
 
-    /// Where names without a schema are meant.
+    /// The default database, for unqualified table names.
     pub default: Option<String>,
     /// The session has set `div_precision_increment`.
     pub has_own_precision: bool,
     /// The session has an `sql_mode` without strict mode.
     pub is_lenient: bool,
     pub key_limits: KeyLimits,
-    /// None: so few that small tables are copied in batches.
+    /// Rows per batch of a copy. `None`: so few that even small tables are copied in batches.
     pub batch_rows: Option<usize>,
-    /// None: as in a router.
+    /// Overrides the planner's row threshold for a probe. `None`: the router's value.
     pub rows_worth_a_probe: Option<u64>,
     pub is_inner_query: bool,
-    /// A server tells of views and triggers. Without one, there are none.
+    /// Whether there is a server to ask for views and triggers. If not, none are assumed to exist.
     pub has_server: bool,
 }
 
 impl TestKeyspace {
-    /// The shards that may have ids from the first to the second.
+    /// The shards that may hold keyspace ids between `from` and `to`.
     pub fn owners(&self, from: &[u8], to: &[u8]) -> Vec<usize> {
         (self.owners)(from, to)
     }
 }
 
 impl World {
-    /// A keyspace with so many shards, said to lie on so many replica sets. None: it is not sharded.
+    /// Adds a keyspace with `shards` shards. Without a vschema it is unsharded.
     pub fn add(&mut self, name: &str, vschema: Option<CompiledKeyspace>, shards: usize) {
         let is_sharded = vschema.is_some();
         let shards = if is_sharded { shards } else { 1 };
@@ -97,7 +97,7 @@ impl World {
         });
     }
 
-    /// Spreads the shards over so many replica sets; each has shards that follow each other. Unsharded keyspaces lie on the last.
+    /// Assigns consecutive shards to each of `sets` replica sets. Unsharded keyspaces go to the last set.
     pub fn spread(&mut self, sets: usize) {
         for place in &mut self.places {
             let count = place.shards.len();
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// The table has other columns now.
+    /// Drops the table's cached columns and keys, after its definition has changed.
     pub fn forget(&mut self, keyspace: &str, table: &[u8]) {
         let place = self.places.iter_mut().find(|it| it.name == keyspace);
         if let Some(place) = place {
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// The shards whose schemas a text names.
+    /// The shards whose schema names occur in `text`.
     pub fn named(&self, text: &[u8]) -> Vec<&Shard> {
         let text = String::from_utf8_lossy(text);
         let shards = self.places.iter().flat_map(|it| &it.shards);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use vt_judge::generate::{Wish, generate};
 
 #[tokio::test]
-async fn shards_answer_as_one_server() -> anyhow::Result<()> {
+async fn generated_statements_return_the_same_results_on_shards_as_on_one_server() -> anyhow::Result<()> {
     let statements = 1_500;
     let report = generate(&Wish {
         seed: 1,
@@ -21,7 +21,7 @@ async fn shards_answer_as_one_server() -> anyhow::Result<()> {
     assert_eq!(report.wrong, 0, "{report}");
     assert!(report.refused() <= statements / 10, "{report}");
     assert!(report.paths["join keys"] >= statements / 20, "{report}");
-    // Neither errors on both sides nor doubts may stand in for comparisons.
+    // Most statements must really be compared: few may fail on both sides or be inconclusive.
     assert!(
         report.failed <= statements / 5 && report.open() <= statements / 25,
         "{report}"

@@ -19,7 +19,7 @@ const TABLES: [&str; 3] = [
 ];
 const JOBS: usize = 100;
 
-/// Four shards on two replica sets.
+/// A session on a keyspace with four shards on two replica sets.
 async fn session(server: &Server) -> Result<OneServer> {
     let parsed = vt_vschema::Keyspace::parse(VSCHEMA).ok();
     let compiled = parsed.and_then(|it| it.document.compile().ok());
@@ -59,7 +59,7 @@ async fn start() -> Result<(Server, OneServer)> {
     Ok((server, first))
 }
 
-/// All values of the answer, with commas between them.
+/// Runs `sql` and returns all values of the result, separated by commas.
 async fn run(session: &mut OneServer, sql: &str) -> Result<String> {
     let outcome = session.run(sql.as_bytes()).await?;
     if let StatementResult::Failed { code, message } = &outcome {
@@ -71,7 +71,7 @@ async fn run(session: &mut OneServer, sql: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn each_worker_gets_the_next_jobs() -> Result<()> {
+async fn skip_locked_gives_each_worker_the_next_unlocked_jobs() -> Result<()> {
     let (server, _) = start().await?;
     let mut workers = Vec::new();
     for number in 0..12 {
@@ -85,7 +85,7 @@ async fn each_worker_gets_the_next_jobs() -> Result<()> {
         );
         workers.push(worker);
     }
-    // Behind a long run of locked rows, and at the end of the queue.
+    // SKIP LOCKED also works after many locked rows, and at the end of the queue.
     let mut last = session(&server).await?;
     last.conn.query_drop("BEGIN").await?;
     let sql = "SELECT id FROM job ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";

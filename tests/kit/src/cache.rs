@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use anyhow::Context as _;
 
-/// Where the test scripts keep what they install.
+/// The folder in which the test scripts install their tools.
 pub(crate) fn cache() -> anyhow::Result<PathBuf> {
     let variable = |name| env::var_os(name).map(PathBuf::from);
     let usual = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));

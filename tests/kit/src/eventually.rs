@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-/// Longer than anything takes on a slow machine that still works.
+/// The timeout of a wait: longer than any step takes, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -77,7 +77,7 @@ async fn within<C: Condition>(
             return Ok(value);
         }
         ensure!(began.elapsed() < limit, "timed out waiting for: {what}");
-        // Many checks start a program, so a long wait must leave the processors to what it waits for.
+        // Many checks start a program, so back off to leave CPU time for the operation being awaited.
         tokio::time::sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }

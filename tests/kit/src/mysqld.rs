@@ -39,7 +39,7 @@ pub struct Mysqld {
     process: Child,
     options: Vec<String>,
     data: PathBuf,
-    /// Has the socket and the log, and the data unless the caller brought them.
+    /// Holds the socket and the log, and the data directory unless the caller supplied one.
     folder: TempDir,
     pub port: u16,
 }
@@ -100,7 +100,7 @@ impl Mysqld {
         self.process.id()
     }
 
-    /// The login of `root`, over the socket.
+    /// Connection options for `root`, over the Unix socket.
     pub fn root_options(&self) -> OptsBuilder {
         OptsBuilder::default()
             .socket(self.socket().to_str())
@@ -123,19 +123,19 @@ impl Mysqld {
         !matches!(self.process.try_wait(), Ok(None))
     }
 
-    /// The end of its error log.
+    /// The end of the server's error log.
     pub fn log(&self) -> String {
         log_in(self.folder.path())
     }
 
-    /// Ends it as a crash would.
+    /// Kills mysqld, as in a crash.
     pub fn kill(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 
-    /// Kills it if it still runs, and starts it again on the same port.
+    /// Kills mysqld if it is still running, and starts it again on the same port.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.kill();
         let mut command = command(&self.data, self.folder.path())?;
@@ -150,7 +150,7 @@ impl Drop for Mysqld {
     }
 }
 
-/// A program of the MySQL under test: that of `VT_MYSQL_PREFIX`, or the one that `make install-mysql` unpacks.
+/// The path of a MySQL program: below `VT_MYSQL_PREFIX`, or else where `make install-mysql` unpacks it.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let prefix = match env::var_os("VT_MYSQL_PREFIX") {
         Some(prefix) => PathBuf::from(prefix),
@@ -180,7 +180,7 @@ pub fn create_data(data: &Path) -> anyhow::Result<()> {
 }
 
 fn template() -> anyhow::Result<PathBuf> {
-    // No server starts on the data of a newer one.
+    // One template per mysqld binary, because mysqld cannot start on the data of a newer version.
     let (mysqld, mut hasher) = (program("mysqld")?, DefaultHasher::new());
     (&mysqld, mysqld.metadata()?.modified()?, OPTIONS).hash(&mut hasher);
     let templates = cache()?.join("test-data");
@@ -194,7 +194,7 @@ fn template() -> anyhow::Result<PathBuf> {
         let mut initialize = command(&data, folder.path())?;
         initialize.args(["--initialize-insecure", "--skip-log-bin"]);
         ensure!(initialize.status()?.success(), log_in(folder.path()));
-        // It has the `server_uuid`.
+        // This file holds the `server_uuid`, which must differ between servers.
         fs::remove_file(data.join("auto.cnf"))?;
         fs::rename(data, &template)?;
     }

@@ -11,5 +11,5 @@ pub mod revisions;
 pub mod routing;
 pub mod same_state;
 
-/// What was found to be wrong, in one sentence.
+/// A one-sentence description of a violated invariant.
 pub type Violation = String;

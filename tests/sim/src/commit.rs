@@ -40,7 +40,7 @@ pub struct Plan {
     telling: RunOptions,
 }
 
-/// How often something happened in a run.
+/// Counts of the notable events in a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     pub committed: usize,

@@ -29,7 +29,7 @@ pub use faults::{Fault, Focus, Kind};
 pub use plan::{Plan, Seen};
 pub use sabotage::Sabotage;
 
-/// Faults come until then.
+/// Faults are injected until this time.
 pub const FAULTS_END_MS: u64 = 30_000;
-/// After the last fault is healed, the cluster must be whole again within this: a copy of a tablet and some more.
+/// The cluster must recover within this time after the last fault is repaired: one clone, plus a margin.
 pub const LIVENESS_MS: u64 = 60_000;

@@ -27,7 +27,7 @@ pub use faults::Focus;
 pub use sabotage::Sabotage;
 pub use world::Plan;
 
-/// Faults come until then.
+/// Faults are injected until this time.
 pub const FAULTS_END_MS: u64 = 8_000;
-/// After the last fault is healed, the group must be whole within this: some elections, a snapshot and some changes of members.
+/// Time for the group to recover after the last repair: a few elections, a snapshot and some membership changes.
 pub const LIVENESS_MS: u64 = 20_000;

@@ -1,12 +1,12 @@
 //! The simulation's only source of randomness: a small seeded generator. It is forked for each subsystem, so that an
 //! added draw in one does not shift the others. It never uses the operating system's randomness.
 
-/// SplitMix64: small, fast and the same everywhere.
+/// A SplitMix64 generator: small, fast, and the same on every platform.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// A generator that always draws the same from the same seed.
+    /// Creates a generator. The same seed always gives the same sequence.
     pub fn new(seed: u64) -> Self {
         Self(seed ^ 0x5851_f42d_4c95_7f2d)
     }
@@ -27,7 +27,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// From `from` to `to`, both included.
+    /// A random number from `from` to `to`, inclusive.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
         assert!(from <= to, "an empty range has nothing to draw");
         from + self.next() % (to - from + 1)
@@ -38,7 +38,7 @@ impl Random {
         self.next() % 100 < percent
     }
 
-    /// One of them.
+    /// A random element of `items`.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         let index = self.between(0, items.len() as u64 - 1) as usize;
         &items[index]

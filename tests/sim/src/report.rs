@@ -1,4 +1,4 @@
-//! A report from which tests derive theirs.
+//! A sample agent report, which tests modify to build their own.
 
 use vt_proto::{
     report::Report,

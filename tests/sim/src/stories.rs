@@ -18,41 +18,41 @@ use std::{
 
 use crate::check::Violation;
 
-/// Failing seeds after which no more are looked for.
+/// The search stops after this many failing seeds.
 const FAILING_ENOUGH: usize = 10;
-/// Lines of the shortest story that are shown.
+/// How many trace lines of the shortest failing run are shown.
 const TRACE_LINES_SHOWN: usize = 120;
-/// Times that a story is told again to find a shorter one.
+/// The most reruns that are spent on shrinking a failing run.
 const SHRINK_RUNS_MAX: u64 = 150;
-/// Seeds between two lines about how far a run is.
+/// Progress is printed after every this many seeds.
 const PROGRESS_EVERY: usize = 1_000;
 
-/// How much of a story is told.
+/// Options of a run: which faults are injected, and whether it is traced.
 #[derive(Clone, Debug, Default)]
 pub struct RunOptions {
-    /// Only these faults of the seed's schedule happen; all if none are named.
+    /// The indexes of the scheduled faults to inject; `None` means all.
     pub only_faults: Option<Vec<usize>>,
-    /// Line by line.
+    /// Whether to record a trace.
     pub aloud: bool,
 }
 
-/// A world with its seed.
+/// One run of a simulation, determined by its seed.
 pub trait Simulation: Clone + Sync + RefUnwindSafe {
-    /// What is counted in it, beside what must not happen.
+    /// The counters that a run collects, apart from its violations.
     type Seen: Clone + Debug + Default + PartialEq;
 
     fn telling(&mut self) -> &mut RunOptions;
 
     fn run(&self) -> RunResult<Self::Seen>;
 
-    /// The same world with these faults of its schedule alone.
+    /// The same run with only these faults of its schedule.
     fn with_faults(&self, only: Vec<usize>) -> Self {
         let mut story = self.clone();
         story.telling().only_faults = Some(only);
         story
     }
 
-    /// The same world, told line by line.
+    /// The same run with tracing enabled.
     fn aloud(&self) -> Self {
         let mut story = self.clone();
         story.telling().aloud = true;
@@ -60,7 +60,7 @@ pub trait Simulation: Clone + Sync + RefUnwindSafe {
     }
 }
 
-/// How a story ended.
+/// The result of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RunResult<Seen> {
     pub violation: Option<Violation>,
@@ -72,14 +72,14 @@ pub struct RunResult<Seen> {
 }
 
 impl<Seen> RunResult<Seen> {
-    /// The end of the story.
+    /// The last lines of the trace.
     fn last_lines(&self) -> String {
         let from = self.trace.len().saturating_sub(TRACE_LINES_SHOWN);
         self.trace[from..].join("\n")
     }
 }
 
-/// Tells a story; a panic of the code under test is a violation like any other.
+/// Executes a run. A panic in the code under test is reported as a violation.
 pub fn tell<S: Simulation>(story: &S) -> RunResult<S::Seen> {
     panic::catch_unwind(|| story.run()).unwrap_or_else(|cause| {
         let text = cause
@@ -93,7 +93,7 @@ pub fn tell<S: Simulation>(story: &S) -> RunResult<S::Seen> {
     })
 }
 
-/// Tells the stories of many seeds on both processors; returns those that fail as wanted, lowest first, once there are enough.
+/// Runs the seeds on two threads until `enough` fail with a `wanted` violation. Returns those, lowest seed first.
 pub fn failing<S: Simulation>(
     seeds: impl IntoIterator<Item = u64>,
     story: impl Fn(u64) -> S + Sync,
@@ -132,7 +132,7 @@ pub fn failing<S: Simulation>(
     found
 }
 
-/// Demands that no story fails; the first that does is shown in its shortest form.
+/// Asserts that no run fails. The first failing one is shrunk and shown.
 pub fn hold<S: Simulation>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(u64) -> S + Sync) {
     let found = failing(seeds, &story, |_| true, FAILING_ENOUGH);
     let Some((seed, violation)) = found.first() else {
@@ -146,7 +146,7 @@ pub fn hold<S: Simulation>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(
     );
 }
 
-/// The fewest faults with which the story still fails, found by leaving out ever smaller parts.
+/// The fewest faults with which the run still fails, found by leaving out ever smaller groups of them.
 fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
     let mut kept: Vec<usize> = (0..tell(story).faults).collect();
     let mut part = kept.len().div_ceil(2);
@@ -169,15 +169,15 @@ fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
     (kept, outcome)
 }
 
-/// The seeds of a world that are told where nobody asks for others.
+/// The seeds that a simulation runs by default.
 pub struct Seeds {
-    /// What the names of the variables begin with, by which people ask for others.
+    /// The prefix of the environment variables that select other seeds.
     pub variables: &'static str,
     pub usual: u64,
 }
 
 impl Seeds {
-    /// Demands that the stories hold, one in `share` of them; or replays the one that was asked for.
+    /// Asserts that the runs of 1/`share` of the seeds pass, or replays the single seed that was requested.
     pub fn hold<S: Simulation>(&self, share: u64, story: impl Fn(u64) -> S + Sync) {
         if let Some(seed) = self.number("SEED") {
             return replay(seed, &story(seed));
@@ -207,7 +207,7 @@ fn replay<S: Simulation>(seed: u64, story: &S) {
     assert_eq!(outcome.violation, None);
 }
 
-/// The seeds in a file of regressions: each begins a line, what was wrong stands behind it.
+/// Reads the seeds in a regression file. Each line has a seed, followed by a description of the failure.
 pub fn once_failed(file: &str) -> Vec<u64> {
     let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{file}: {error}"));
     let lines = text.lines().map(str::trim);
@@ -221,7 +221,7 @@ pub fn once_failed(file: &str) -> Vec<u64> {
         .collect()
 }
 
-/// A seed is a story: told twice, it is the same one.
+/// Asserts that runs are deterministic: the same seed twice gives the same trace and outcome.
 pub fn replays<S: Simulation>(story: impl Fn(u64) -> S) {
     for seed in [1, 2, 3] {
         let [once, again] = [(); 2].map(|()| tell(&story(seed).aloud()));

@@ -14,14 +14,14 @@ use nix::sys::statvfs::statvfs;
 
 use super::shell::run_with;
 
-/// The file that takes all the space.
+/// The file that is written to fill the disk.
 const FILLER: &str = "filler";
-/// Drops what was not synced: EXT4_IOC_SHUTDOWN with the flag that also keeps the journal from being flushed.
+/// A script that discards unsynced data: EXT4_IOC_SHUTDOWN with the flag that also skips flushing the journal.
 const FORGET: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
-/// A process that was killed keeps its files until the kernel has taken all its threads apart: on a busy machine, long after it is
-/// listed no more.
+/// A killed process holds its files open until the kernel has ended all its threads. On a busy machine, that can be
+/// long after it has left the process list.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(20);
 const RELEASE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -31,12 +31,12 @@ pub struct Disk {
     image: PathBuf,
     mounted: PathBuf,
     frozen: bool,
-    /// Gives errors until it is mounted again.
+    /// The filesystem returns errors until it is mounted again.
     broken: bool,
 }
 
 impl Disk {
-    /// Makes and mounts one of so many bytes.
+    /// Creates and mounts a filesystem of `size` bytes.
     pub fn make(image: PathBuf, mounted: PathBuf, size: u64) -> anyhow::Result<Self> {
         let disk = Self {
             image,
@@ -46,7 +46,7 @@ impl Disk {
         };
         File::create(&disk.image)?.set_len(size)?;
         fs::create_dir_all(&disk.mounted)?;
-        // Nothing is kept back for root, so that full is full.
+        // Reserve no blocks for root, so that a full disk is full for every user.
         let options = ["-q", "-m", "0", "-E", "lazy_itable_init=0,nodiscard"];
         run_with(
             "mkfs.ext4",
@@ -65,12 +65,12 @@ impl Disk {
             .context("mount a filesystem in a file: are loop devices there?")
     }
 
-    /// Where data are put.
+    /// The data directory on this disk.
     pub fn data_dir(&self) -> PathBuf {
         self.mounted.join("data")
     }
 
-    /// No byte is left.
+    /// Uses up all free space on the disk.
     pub fn fill(&self) -> anyhow::Result<()> {
         let mut filler = File::options()
             .create(true)
@@ -78,7 +78,7 @@ impl Disk {
             .open(self.mounted.join(FILLER))?;
         let free = statvfs(&self.mounted)?;
         let bytes = free.blocks_available() * free.fragment_size();
-        // Whatever fallocate leaves, and what others free meanwhile, is taken by writes.
+        // Writes then use up the space that fallocate leaves, or that other processes free meanwhile.
         drop(run_with(
             "fallocate",
             [
@@ -93,7 +93,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Room again.
+    /// Frees the space that `fill` used.
     pub fn free(&self) -> anyhow::Result<()> {
         match fs::remove_file(self.mounted.join(FILLER)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
@@ -105,7 +105,7 @@ impl Disk {
         self.frozen
     }
 
-    /// Whoever writes hangs.
+    /// Freezes the filesystem, so that all writes hang.
     pub fn freeze(&mut self) -> anyhow::Result<()> {
         if self.frozen {
             return Ok(());
@@ -115,7 +115,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Whoever writes goes on.
+    /// Unfreezes the filesystem, so that hanging writes continue.
     pub fn thaw(&mut self) -> anyhow::Result<()> {
         if std::mem::take(&mut self.frozen) {
             run_with(
@@ -126,32 +126,32 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether everything fails until [`Disk::mount_again`].
+    /// Whether the filesystem returns errors until [`Disk::mount_again`].
     pub fn is_broken(&self) -> bool {
         self.broken
     }
 
-    /// The filesystem finds itself damaged: whatever is written fails, for it is read-only from now on.
+    /// Makes the filesystem read-only, as if it had detected corruption, so that all writes fail.
     pub fn turn_read_only(&mut self) -> anyhow::Result<()> {
         self.broken = true;
         let arguments = ["-o".as_ref(), "remount,abort".as_ref()];
         run_with("mount", arguments.iter().chain([&self.mounted.as_os_str()]))
     }
 
-    /// What was not synced is gone, and everything fails until [`Disk::mount_again`].
+    /// Discards unsynced data. All I/O then fails until [`Disk::mount_again`].
     pub fn forget(&mut self) -> anyhow::Result<()> {
         self.broken = true;
         let arguments = ["-c".as_ref(), FORGET.as_ref(), self.mounted.as_os_str()];
         run_with("python3", arguments)
     }
 
-    /// Takes it away, as soon as nobody uses it any more.
+    /// Unmounts the disk lazily, once no process uses it.
     pub fn unmount(&mut self) -> anyhow::Result<()> {
         self.thaw()?;
         run_with("umount", ["--lazy".as_ref(), self.mounted.as_os_str()])
     }
 
-    /// Comes back with what was synced. Whoever used it has been ended, and may take a moment until it is gone.
+    /// Remounts the disk with its synced data. Its users must have been killed; this waits briefly for them to exit.
     pub fn mount_again(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + RELEASE_TIME_MAX;
         while let Err(error) = run_with("umount", [&self.mounted]) {
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     #[ignore = "make long SUITE=clusters"]
-    fn who_still_uses_a_disk_for_a_moment_is_waited_for() {
+    fn remounting_waits_until_the_last_open_file_is_closed() {
         assert!(
             nix::unistd::geteuid().is_root(),
             "this test needs root to mount a filesystem"

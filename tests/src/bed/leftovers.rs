@@ -10,7 +10,7 @@ use nix::{sys::signal::kill, unistd::Pid};
 use tempfile::TempDir;
 
 const PREFIX: &str = "vt-bed-";
-/// Holds the number of the process whose run this is, as long as it goes on.
+/// While a run is active, this file holds the id of its process.
 const RUNNING: &str = "running";
 
 /// A run's directory.
@@ -30,7 +30,7 @@ impl Directory {
         self.0.path()
     }
 
-    /// Leaves everything but the disks to whoever looks into it.
+    /// Keeps the directory for inspection, without its disk images.
     pub fn keep(self) -> anyhow::Result<PathBuf> {
         let path = self.0.keep();
         fs::remove_file(path.join(RUNNING))?;

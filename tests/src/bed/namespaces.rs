@@ -12,10 +12,10 @@ use anyhow::{Context, bail, ensure};
 
 use super::shell::{self, run};
 
-/// The first process in a namespace: it waits for whatever others leave behind, so that nothing dead stays there, and ends with the program.
+/// The init process of the PID namespace. It reaps orphans, so that no zombies remain, and exits with the program.
 const INIT: &str = r#"exec 3<&0; "$@" <&3 3<&- & wait $!"#;
 
-/// Why this machine cannot be used.
+/// Returns an error if this process is not root, or if required programs are missing.
 pub fn check_machine() -> anyhow::Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
@@ -29,7 +29,7 @@ pub fn check_machine() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs a program in new namespaces for mounts, network and processes. Everything in them ends with it, and it ends with us.
+/// Runs a program in new mount, network and PID namespaces. Their processes end with it, and it ends with this process.
 pub fn enter(program: &Path, arguments: &[String]) -> anyhow::Result<ExitStatus> {
     let mut child = Command::new("unshare")
         .args(["--mount", "--propagation", "private", "--net"])
@@ -37,11 +37,11 @@ pub fn enter(program: &Path, arguments: &[String]) -> anyhow::Result<ExitStatus>
         .args(["sh", "-c", INIT, "sh"])
         .arg(program)
         .args(arguments)
-        // Closed by our end: then whoever is inside ends as well.
+        // This pipe closes when this process exits, which makes the program inside exit too.
         .stdin(Stdio::piped())
         .spawn()
         .context("run unshare")?;
-    // Waiting closes it otherwise.
+    // Take stdin out first, because `wait` would close it.
     let stdin = child.stdin.take();
     let status = child.wait()?;
     drop(stdin);
@@ -51,7 +51,7 @@ pub fn enter(program: &Path, arguments: &[String]) -> anyhow::Result<ExitStatus>
     Ok(status)
 }
 
-/// Ends this process when the other end of its standard input does.
+/// Exits this process when its standard input is closed.
 pub fn end_with_stdin() {
     thread::spawn(|| {
         drop(io::copy(&mut io::stdin(), &mut io::sink()));
@@ -59,7 +59,8 @@ pub fn end_with_stdin() {
     });
 }
 
-/// Names of network namespaces lie in /run; this hides those of the machine and leaves none behind. Expects namespaces of its own.
+/// Mounts a tmpfs on /run, so that the machine's named network namespaces are hidden and none of ours remain. Needs a
+/// private mount namespace.
 pub fn hide_names() -> anyhow::Result<()> {
     run("mount -t tmpfs bed /run").context("mount in a namespace of its own")
 }

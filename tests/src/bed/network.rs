@@ -3,7 +3,7 @@
 
 use super::shell::{run, run_on};
 
-/// A table of the bridge: who no longer hears whom. Loss comes first, in a chain of its own.
+/// The bridge's nftables table, with the sets of cut links. Packet loss comes first, in its own chain.
 const RULES: &str = "table bridge bed {
     set cut { type ifname . ifname; }
     set deaf_to_clients { type ifname; }
@@ -14,9 +14,9 @@ const RULES: &str = "table bridge bed {
     chain to_clients { type filter hook input priority 0; iifname @mute_to_clients drop; }
 }";
 
-/// Where coordinators serve gRPC.
+/// The coordinators' gRPC port.
 pub const GRPC_PORT: u16 = 15100;
-/// Where coordinators serve metrics.
+/// The coordinators' metrics port.
 pub const HTTP_PORT: u16 = 15101;
 
 /// The address of a host.
@@ -24,12 +24,12 @@ pub fn address(host: usize) -> String {
     format!("10.99.0.{}", host + 11)
 }
 
-/// Where the namespace of a host can be entered.
+/// The path of a host's network namespace.
 pub fn namespace(host: usize) -> String {
     format!("/run/netns/m{host}")
 }
 
-/// Makes bridge, rules and the namespaces of so many hosts.
+/// Creates the bridge, its nftables rules, and the namespaces of `hosts` hosts.
 pub fn make(hosts: usize) -> anyhow::Result<()> {
     run("ip link set lo up")?;
     run("ip link add br0 type bridge stp_state 0 forward_delay 0 mcast_snooping 0")?;
@@ -49,14 +49,14 @@ pub fn make(hosts: usize) -> anyhow::Result<()> {
     run_on(RULES, "nft", &["-f", "-"])
 }
 
-/// What `from` sends no longer reaches `to`.
+/// Drops all packets from `from` to `to`.
 pub fn cut(from: usize, to: usize) -> anyhow::Result<()> {
     run(&format!(
         "nft add element bridge bed cut {{ m{from} . m{to} }}"
     ))
 }
 
-/// What `from` sends to, or as, a server on that port no longer reaches `to`.
+/// Drops TCP packets from `from` to `to` whose source or destination port is `port`.
 pub fn cut_port(from: usize, to: usize, port: u16) -> anyhow::Result<()> {
     for side in ["dport", "sport"] {
         run(&format!(
@@ -66,71 +66,70 @@ pub fn cut_port(from: usize, to: usize, port: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What `from` says to a server on that port no longer reaches `to`, but for the empty packets that tell what it has received: they are
-/// shorter than anything that is said under TLS.
+/// Drops data that `from` sends to this port of `to`, but not empty TCP ACKs, which are shorter than any TLS packet.
 pub fn cut_words(from: usize, to: usize, port: u16) -> anyhow::Result<()> {
     run(&format!(
         "nft add rule bridge bed loss iifname m{from} oifname m{to} ip length > 90 tcp dport {port} drop"
     ))
 }
 
-/// What clients send no longer reaches the host.
+/// Drops packets from clients to the host.
 pub fn cut_from_clients(host: usize) -> anyhow::Result<()> {
     run(&format!(
         "nft add element bridge bed deaf_to_clients {{ m{host} }}"
     ))
 }
 
-/// What the host sends no longer reaches clients.
+/// Drops packets from the host to clients.
 pub fn cut_to_clients(host: usize) -> anyhow::Result<()> {
     run(&format!(
         "nft add element bridge bed mute_to_clients {{ m{host} }}"
     ))
 }
 
-/// Nothing reaches the host any more, from other hosts or from clients.
+/// Drops all packets to the host, from other hosts and from clients.
 pub fn deafen(host: usize, hosts: usize) -> anyhow::Result<()> {
     others(host, hosts).try_for_each(|other| cut(other, host))?;
     cut_from_clients(host)
 }
 
-/// Nothing that the host sends reaches anybody any more.
+/// Drops all packets from the host.
 pub fn mute(host: usize, hosts: usize) -> anyhow::Result<()> {
     others(host, hosts).try_for_each(|other| cut(host, other))?;
     cut_to_clients(host)
 }
 
-/// The host hears nobody and nobody hears it.
+/// Drops all packets to and from the host.
 pub fn isolate(host: usize, hosts: usize) -> anyhow::Result<()> {
     deafen(host, hosts)?;
     mute(host, hosts)
 }
 
-/// All hosts but one.
+/// All hosts except `host`.
 pub fn others(host: usize, hosts: usize) -> impl Iterator<Item = usize> {
     (0..hosts).filter(move |other| *other != host)
 }
 
-/// The host's cable is out: both ends see it.
+/// Takes the host's link down, like an unplugged cable, which both ends notice.
 pub fn unplug(host: usize) -> anyhow::Result<()> {
     run(&format!("ip link set m{host} down"))
 }
 
-/// So many of a hundred packets between hosts are lost.
+/// Drops this percentage of the packets between hosts.
 pub fn lose(percent: u64) -> anyhow::Result<()> {
     run(&format!(
         "nft add rule bridge bed loss numgen random mod 100 < {percent} drop"
     ))
 }
 
-/// The host receives through a pipe of so many kbit/s in which packets queue.
+/// Limits the host's incoming traffic to `rate_kbit` kbit/s; excess packets are queued.
 pub fn slow_down(host: usize, rate_kbit: u32) -> anyhow::Result<()> {
     run(&format!(
         "tc qdisc replace dev m{host} root tbf rate {rate_kbit}kbit burst 16kb latency 400ms"
     ))
 }
 
-/// Everything reaches everybody again.
+/// Removes all network faults.
 pub fn heal(hosts: usize) -> anyhow::Result<()> {
     run_on(
         "flush set bridge bed cut

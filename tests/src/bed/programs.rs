@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use anyhow::{Context, ensure};
 
-/// The folder that has all of these programs: VT_BIN_DIR, or where this program lies.
+/// The folder that contains all of these programs: VT_BIN_DIR, or else the folder of this executable.
 pub fn folder(names: &[&str]) -> anyhow::Result<PathBuf> {
     let folder = match env::var_os("VT_BIN_DIR").filter(|folder| !folder.is_empty()) {
         Some(folder) => PathBuf::from(folder),

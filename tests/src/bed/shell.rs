@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, bail};
 
-/// Programs that the bed is made with, and the Debian package of each.
+/// The programs that the fixture needs, and the Debian package of each.
 pub const PROGRAMS: &[(&str, &str)] = &[
     ("ip", "iproute2"),
     ("tc", "iproute2"),
@@ -33,7 +33,7 @@ pub fn missing_packages() -> Vec<&'static str> {
     packages
 }
 
-/// Runs a program, whose words are separated by blanks.
+/// Runs a command line, split at whitespace.
 pub fn run(words: &str) -> anyhow::Result<()> {
     let mut words_of = words.split_whitespace();
     let program = words_of.next().context("name a program")?;
@@ -51,7 +51,7 @@ pub fn run_with(
     judge(&command, &output)
 }
 
-/// Runs a program that reads `input`.
+/// Runs a program with `input` on its standard input.
 pub fn run_on(input: &str, program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command

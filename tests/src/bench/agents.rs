@@ -8,7 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use vt_proto::wire::{self, agent_uplink_client::AgentUplinkClient};
 
-/// An agent reports again when it was not answered: its registration may have lost against a neighbour's.
+/// An unanswered report is repeated after this long: the registration may have conflicted with another tablet's.
 const REPORT_AGAIN: Duration = Duration::from_millis(300);
 const REPORTS_MAX: usize = 100;
 /// Tablets of one replica set.
@@ -19,7 +19,7 @@ pub fn replica_set(number: usize) -> String {
     format!("rs-{}", number / TABLETS_PER_SET)
 }
 
-/// Registers the tablet with this number; then its agent is gone.
+/// Registers the tablet with this number, then disconnects its agent.
 pub async fn register(channel: Channel, number: usize) -> anyhow::Result<()> {
     let (sender, receiver) = mpsc::channel(1);
     sender.send(first_report(number)).await?;
@@ -38,7 +38,7 @@ pub async fn register(channel: Channel, number: usize) -> anyhow::Result<()> {
     bail!("no answer to {REPORTS_MAX} reports")
 }
 
-/// What the agent of the tablet with this number reports first.
+/// The first report of the tablet with this number.
 pub fn first_report(number: usize) -> wire::AgentMessage {
     let port = 3306;
     let endpoint = |port| wire::Endpoint {

@@ -10,14 +10,14 @@ use crate::pki::Credentials;
 
 /// How long a member on this machine may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// No request of a benchmark takes longer on a group that works.
+/// The request timeout. No benchmark request takes this long on a healthy group.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections that all clients share, as the processes of a real cluster that ask several things at one time do.
+/// All clients share at most this many connections, as concurrent requests of a real cluster's processes do.
 pub const CONNECTIONS_MAX: usize = 16;
 /// Bytes of a small value.
 pub const VALUE_BYTES: usize = 200;
 
-/// Where a member serves clients, and what they show there: nothing in plaintext.
+/// A member's client address, and the certificates that clients present there (`None` without TLS).
 #[derive(Clone)]
 pub struct ApiEndpoint {
     pub address: SocketAddr,
@@ -25,7 +25,7 @@ pub struct ApiEndpoint {
 }
 
 impl ApiEndpoint {
-    /// How to get in as an agent.
+    /// The endpoint for connecting with an agent's certificate.
     pub fn endpoint_of_agents(&self) -> anyhow::Result<Endpoint> {
         self.endpoint_with(self.shown.as_ref().map(|shown| &shown.agent))
     }
@@ -41,14 +41,14 @@ impl ApiEndpoint {
         })
     }
 
-    /// A connection of its own, of an operator.
+    /// Opens a new connection as an operator.
     pub async fn connect(&self) -> anyhow::Result<Channel> {
         let shown = self.shown.as_ref().map(|shown| &shown.operator);
         let connected = self.endpoint_with(shown)?.connect().await;
         connected.with_context(|| format!("connect to {self}"))
     }
 
-    /// A connection of its own, of an agent.
+    /// Opens a new connection as an agent.
     pub async fn connect_as_agent(&self) -> anyhow::Result<Channel> {
         let connected = self.endpoint_of_agents()?.connect().await;
         connected.with_context(|| format!("connect to {self}"))
@@ -63,16 +63,16 @@ impl fmt::Display for ApiEndpoint {
 
 /// One client with one record of its own.
 pub trait Client: Sized + Send + 'static {
-    /// Where changes of a record come from.
+    /// A stream of changes to a record.
     type Watch: Send + 'static;
 
-    /// The client of the record with this number, connected to the member behind the door.
+    /// Creates the client for the record with this number, connected to the member at `door`.
     fn new(door: &ApiEndpoint, channel: Channel, number: usize) -> Self;
 
-    /// Whether the member at the other end leads its group, and the group works.
+    /// Whether the connected member is the leader of a working group.
     fn leads(&mut self) -> impl Future<Output = anyhow::Result<bool>> + Send;
 
-    /// Sees to it that the record is there.
+    /// Ensures that the record exists.
     fn prepare(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
 
     /// Replaces the record; returns when that is committed.
@@ -81,14 +81,14 @@ pub trait Client: Sized + Send + 'static {
     /// Reads the record, linearizably.
     fn read(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
 
-    /// Begins to watch the record; returns when the other end has confirmed that.
+    /// Starts watching the record; returns once the server has confirmed the watch.
     fn watch(&mut self) -> impl Future<Output = anyhow::Result<Self::Watch>> + Send;
 
     /// Waits for the next change.
     fn changed(watch: &mut Self::Watch) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// As many clients of one member as asked for, each with its record in place.
+/// Creates `count` clients of one member, and ensures that each one's record exists.
 pub async fn clients<C: Client>(door: &ApiEndpoint, count: usize) -> anyhow::Result<Vec<C>> {
     let mut channels = Vec::new();
     for _ in 0..count.min(CONNECTIONS_MAX) {
@@ -105,7 +105,7 @@ pub async fn clients<C: Client>(door: &ApiEndpoint, count: usize) -> anyhow::Res
     Ok(clients)
 }
 
-/// A value of the usual size that differs from one write to the next; JSON, for both.
+/// A JSON value of the standard size that differs for each write. Both systems get the same values.
 pub fn value(count: u64) -> String {
     let mut value = format!("{{\"count\":{count},\"columns\":\"");
     while value.len() < VALUE_BYTES - 2 {

@@ -10,7 +10,7 @@ use tonic_prost::ProstCodec;
 
 use super::client::{ApiEndpoint, Client, value};
 
-/// Keys that are put at one time.
+/// The number of concurrent puts while filling the store.
 const FILLING: usize = 64;
 
 #[derive(Clone, PartialEq, Message)]
@@ -89,7 +89,7 @@ struct WatchResponse {
     events: Vec<WatchEvent>,
 }
 
-/// One client of one member.
+/// A benchmark client of one etcd member.
 pub struct Etcd {
     grpc: Grpc<Channel>,
     key: Vec<u8>,
@@ -97,7 +97,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Puts as many keys, several at one time.
+    /// Puts `keys` keys, several concurrently.
     pub async fn fill(leader: &ApiEndpoint, keys: usize) -> anyhow::Result<()> {
         let mut workers = JoinSet::new();
         for worker in 0..FILLING {

@@ -18,12 +18,12 @@ use super::{
 use crate::pki;
 
 pub const MEMBERS: usize = 3;
-/// How long a group may take to have a leader.
+/// How long a group may take to elect a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ASK_AGAIN: Duration = Duration::from_millis(5);
-/// How long one member may take to say where it stands.
+/// How long a member may take to answer whether it is the leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take to end after it was asked to.
+/// How long a member may take to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One member, running or not.
@@ -38,13 +38,13 @@ struct Member {
 /// Three members of one system.
 pub struct Group {
     pub name: &'static str,
-    /// What clients show; nothing in plaintext.
+    /// The certificates that clients present; `None` without TLS.
     shown: Option<pki::Credentials>,
     members: Vec<Member>,
 }
 
 impl Group {
-    /// Three coordinators with their data under `directory`, encrypted or not.
+    /// Three coordinators with their data under `directory`, with or without TLS.
     pub fn ours(program: &Path, directory: &Path, tls: bool) -> anyhow::Result<Self> {
         let directory_of_pki = directory.join("vitrail-pki");
         let shown = certificates(&directory_of_pki, tls)?;
@@ -89,7 +89,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Three members of etcd, with its defaults but for names and addresses.
+    /// Three etcd members, with default settings except for names and addresses.
     pub fn etcd(program: &Path, directory: &Path, tls: bool) -> anyhow::Result<Self> {
         let directory_of_pki = directory.join("etcd-pki");
         let shown = certificates(&directory_of_pki, tls)?;
@@ -167,7 +167,7 @@ impl Group {
         Ok(())
     }
 
-    /// Asks a member to end, and waits until it has.
+    /// Sends SIGTERM to a member, and waits until it has exited.
     pub async fn stop(&mut self, position: usize) -> anyhow::Result<()> {
         let member = &mut self.members[position];
         let Some(mut child) = member.child.take() else {
@@ -187,13 +187,13 @@ impl Group {
         Ok(())
     }
 
-    /// The processes that run.
+    /// The pids of the running members.
     pub fn pids(&self) -> Vec<u32> {
         let running = self.members.iter().filter_map(|m| m.child.as_ref());
         running.map(Child::id).collect()
     }
 
-    /// Where the members serve clients.
+    /// The members' client addresses.
     pub fn doors(&self) -> Vec<ApiEndpoint> {
         let each = self.members.iter().map(|member| ApiEndpoint {
             address: member.address,
@@ -202,7 +202,7 @@ impl Group {
         each.collect()
     }
 
-    /// Waits until every member answers and one of them leads; returns where that one stands.
+    /// Waits until every member answers and one is the leader; returns the leader's index.
     pub async fn leader<C: Client>(&self) -> anyhow::Result<usize> {
         let began = Instant::now();
         loop {
@@ -245,14 +245,14 @@ async fn leads<C: Client>(door: &ApiEndpoint) -> anyhow::Result<bool> {
 impl Drop for Group {
     fn drop(&mut self) {
         for child in self.members.iter_mut().filter_map(|m| m.child.as_mut()) {
-            // It may have ended by itself.
+            // The process may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
     }
 }
 
-/// Certificates for members on this machine, in the directory.
+/// Creates certificates for members on localhost in `directory`, if `tls` is set.
 fn certificates(directory: &Path, tls: bool) -> anyhow::Result<Option<pki::Credentials>> {
     if !tls {
         return Ok(None);
@@ -262,7 +262,7 @@ fn certificates(directory: &Path, tls: bool) -> anyhow::Result<Option<pki::Crede
     pki::make(directory, &hosts).map(Some)
 }
 
-/// Both sides show a certificate, to clients and among the members.
+/// The etcd options for mutual TLS, both with clients and between members.
 fn etcd_certificates([certificate, key, ca]: &[PathBuf; 3]) -> Vec<String> {
     let mut arguments = Vec::new();
     for prefix in ["", "peer-"] {

@@ -21,10 +21,10 @@ use super::{
     process,
 };
 
-/// Before the window: connections, caches and the processor's clock settle.
+/// The warm-up before measuring, in which connections, caches and the CPU frequency stabilize.
 const WARM_UP: Duration = Duration::from_millis(700);
 
-/// What is measured.
+/// The operation that is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     Write,
@@ -32,7 +32,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// As it stands in tables.
+    /// The operation's name in result tables.
     pub fn name(self) -> &'static str {
         match self {
             Operation::Write => "replicated write",
@@ -41,19 +41,19 @@ impl Operation {
     }
 }
 
-/// One window of one system.
+/// The results of one measurement interval on one system.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
     pub per_second: f64,
     pub p50_us: f64,
     pub p99_us: f64,
-    /// Processor time of the three servers for each operation.
+    /// CPU time of the three servers per operation.
     pub server_cpu_us: f64,
-    /// Processor time of this program for each operation.
+    /// CPU time of the benchmark process per operation.
     pub client_cpu_us: f64,
 }
 
-/// Puts load on the group's leader for the warm-up and the window.
+/// Puts load on the group's leader during the warm-up and the measurement interval.
 pub async fn run<C: Client>(
     group: &Group,
     operation: Operation,
@@ -115,7 +115,7 @@ impl Reading {
     }
 }
 
-/// One client; latencies in nanoseconds of what began and ended in the window.
+/// Runs one client. Returns the latencies, in nanoseconds, of requests that lie wholly within the interval.
 async fn ask<C: Client>(
     mut client: C,
     operation: Operation,

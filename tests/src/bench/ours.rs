@@ -14,19 +14,19 @@ use super::{
 
 const KEYSPACE: &str = "bench";
 
-/// One client of one member.
+/// A benchmark client of one coordinator.
 pub struct Ours {
     door: ApiEndpoint,
     channel: Channel,
     records: RecordsClient<Channel>,
     key: wire::TableKey,
-    /// The revision of its record, as it left it.
+    /// The revision of this client's record after its last write.
     revision: u64,
     count: u64,
 }
 
 impl Ours {
-    /// A table needs its keyspace, a keyspace its replica set, and that a tablet.
+    /// Creates the keyspace for the table records. It needs a replica set, so a tablet is registered first.
     async fn make_keyspace(&mut self) -> anyhow::Result<()> {
         agents::register(self.door.connect_as_agent().await?, 0).await?;
         let mut admin = AdminClient::new(self.channel.clone());
@@ -87,7 +87,7 @@ impl Client for Ours {
         if view.leader_id == 0 {
             bail!("there is no leader yet");
         }
-        // The others send on to the leader.
+        // Only the leader answers this request; followers refuse it with a redirect.
         match admin
             .get_cluster(wire::GetClusterRequest { stale: false })
             .await
@@ -146,7 +146,7 @@ impl Client for Ours {
             kinds: vec!["vschema".to_owned()],
         };
         let mut updates = self.records.watch(request).await?.into_inner();
-        // It begins with everything.
+        // A watch begins with the full state, which is skipped here.
         while next(&mut updates).await?.more {}
         Ok(updates)
     }

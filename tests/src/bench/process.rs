@@ -7,7 +7,7 @@ use anyhow::Context;
 /// The kernel counts processor time in hundredths of a second on every system that Vitrail runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Processor time that these processes took so far.
+/// The CPU time that these processes have used so far.
 pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     let mut ticks = 0;
     for pid in pids {
@@ -25,7 +25,7 @@ pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     Ok(ticks as f64 / TICKS_PER_SECOND)
 }
 
-/// Memory that a process holds.
+/// The resident memory of a process, in MiB.
 pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;

@@ -5,20 +5,20 @@ use std::{fs, path::Path};
 use anyhow::Context;
 use serde::Serialize;
 
-/// What a figure should be.
+/// The target for a measured figure.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Goal {
-    /// Ours divided by the peer's is at least this.
+    /// Vitrail's figure divided by the other system's must be at least this.
     RatioAtLeast(f64),
-    /// Ours divided by the peer's is at most this.
+    /// Vitrail's figure divided by the other system's must be at most this.
     RatioAtMost(f64),
-    /// Ours is at most this, whatever the peer's is.
+    /// Vitrail's figure must be at most this, regardless of the other system's.
     AtMost(f64),
-    /// Only told.
+    /// The figure is reported without a target.
     None,
 }
 
-/// One figure of both systems.
+/// One metric, with its value for each system.
 #[derive(Clone, Debug)]
 pub struct Figure {
     pub metric: String,
@@ -28,7 +28,7 @@ pub struct Figure {
     pub goal: Goal,
 }
 
-/// As it stands in the file.
+/// A figure as it is written to the output file.
 #[derive(Serialize)]
 struct StoredFigure<'a> {
     metric: &'a str,
@@ -66,7 +66,7 @@ impl Figure {
     }
 }
 
-/// The middle one; of an even number the upper of the two in the middle.
+/// The median; for an even count, the upper of the two middle values.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
@@ -80,7 +80,7 @@ fn number(value: f64) -> String {
     }
 }
 
-/// A table as it can stand in a document.
+/// Formats the figures as a table that can be pasted into a document.
 pub fn table(figures: &[Figure], peer_name: &str) -> String {
     let mut rows =
         vec![["what", "unit", "Vitrail", peer_name, "ratio", "goal", "met"].map(str::to_owned)];
@@ -123,7 +123,7 @@ pub fn table(figures: &[Figure], peer_name: &str) -> String {
     text
 }
 
-/// Writes the figures as a list of objects, whole or not at all.
+/// Writes the figures to a file atomically, as a list of objects.
 pub fn write(file: &Path, figures: &[Figure], peer_name: &str) -> anyhow::Result<()> {
     let round = |value: f64| (value * 1e3).round() / 1e3;
     let lines: Vec<StoredFigure<'_>> = figures
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_no_outlier() {
+    fn the_median_is_the_middle_value() {
         assert_eq!(median(vec![9.0, 1.0, 5.0]), 5.0);
         assert_eq!(median(vec![2.0]), 2.0);
     }

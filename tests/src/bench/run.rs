@@ -20,23 +20,23 @@ use super::{
 
 /// Records in the group whose memory and idle processor time are measured.
 const FEW_RECORDS: usize = 100;
-/// Tablets whose records are there when start-up is measured; each has a third of a replica set.
+/// The number of tablets registered before start-up is measured, three per replica set.
 const MANY_TABLETS: usize = 10_000;
-/// What a member did only because it was started or written to is done by then.
+/// Background work caused by a member's start or by earlier writes has finished after this long.
 const SETTLE: Duration = Duration::from_secs(3);
-/// Long enough to see a tenth of a hundredth of a core.
+/// Long enough to measure 0.1 % of a CPU core.
 const IDLE: Duration = Duration::from_secs(10);
-/// What is measured of both systems.
+/// The benchmark parts that measure both systems.
 const SIDE_BY_SIDE: [&str; 5] = ["idle", "write", "read", "watch", "start"];
-/// The second column.
+/// The system that Vitrail is compared with.
 pub const PEER: &str = "etcd";
 
-/// What is measured, and how much of it.
+/// The settings of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub coordinator: PathBuf,
     pub etcd: PathBuf,
-    /// Data directories of both go there.
+    /// The parent of both systems' data directories.
     pub directory: PathBuf,
     pub rounds: usize,
     pub clients: Vec<usize>,
@@ -44,7 +44,7 @@ pub struct Plan {
     pub watchers: usize,
     pub fan_outs: usize,
     pub scale: scale::Size,
-    /// Everything is encrypted, and both sides of each connection show a certificate.
+    /// Whether all connections use mutual TLS.
     pub tls: bool,
     /// Parts to run; empty: all.
     pub parts: Vec<String>,
@@ -56,13 +56,13 @@ impl Plan {
     }
 }
 
-/// Runs what the plan says; the figures in the order of the table.
+/// Runs the planned parts, and returns the figures in table order.
 pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     let mut found = Vec::new();
     if SIDE_BY_SIDE.iter().any(|part| plan.includes(part)) {
         found = side_by_side(plan).await?;
     }
-    // By name only: it fills a machine, and where that has no room it fails.
+    // Runs only if named explicitly: it needs a whole machine, and fails on one that is too small.
     if plan.parts.iter().any(|part| part == "scale") {
         found.extend(scale::run(plan).await?);
     }
@@ -89,12 +89,12 @@ async fn side_by_side(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     if plan.includes("start") {
         found.extend(start(&mut ours, &mut etcd).await?);
     }
-    // What a reader asks first stands first.
+    // Put the figures of most interest first.
     found.append(&mut figures);
     Ok(found)
 }
 
-/// Idle processor time and memory with few records, of the member that has most of it.
+/// Measures idle CPU time and memory with few records, reporting the highest value among the members.
 async fn idle(ours: &Group, etcd: &Group) -> anyhow::Result<Vec<Figure>> {
     say("idle members");
     let leader = ours.leader::<Ours>().await?;
@@ -136,7 +136,7 @@ async fn idle(ours: &Group, etcd: &Group) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// Both in turn, and the other one first in every other round, so that a slow minute hits both alike.
+/// Loads the two systems in turn, swapping their order each round, so that a slow period affects both equally.
 async fn rounds(
     plan: &Plan,
     operation: Operation,
@@ -180,7 +180,7 @@ async fn rounds(
         .collect())
 }
 
-/// A figure of load: what, its unit, where it stands in a sample, its goal.
+/// A load metric: its name, its unit, a function that reads it from a sample, and its goal.
 type Row = (&'static str, &'static str, fn(&Sample) -> f64, Goal);
 
 /// Medians of all rounds.
@@ -188,7 +188,7 @@ fn of_load(operation: Operation, count: usize, ours: &[Sample], etcd: &[Sample])
     let of =
         |samples: &[Sample], pick: fn(&Sample) -> f64| median(samples.iter().map(pick).collect());
     let twice = match (operation, count) {
-        // One client waits for the disk and the others; there is nothing to batch.
+        // A single client only waits for the disk and the other members; there is nothing to batch.
         (Operation::Write, 1) => Goal::None,
         _ => Goal::RatioAtLeast(2.0),
     };
@@ -243,7 +243,7 @@ async fn start(ours: &mut Group, etcd: &mut Group) -> anyhow::Result<Vec<Figure>
     say(&format!("start-up with {MANY_TABLETS} tablets"));
     ours.leader::<Ours>().await?;
     startup::register(&ours.doors(), MANY_TABLETS).await?;
-    // As many keys with values of the usual size; etcd has no records of its own.
+    // etcd has no tablet records, so give it the same number of keys, with values of the standard size.
     let keys = MANY_TABLETS + MANY_TABLETS.div_ceil(3);
     let leader = etcd.leader::<Etcd>().await?;
     Etcd::fill(&etcd.doors()[leader], keys).await?;
@@ -264,7 +264,7 @@ async fn start(ours: &mut Group, etcd: &mut Group) -> anyhow::Result<Vec<Figure>
     ])
 }
 
-/// Progress, for who waits.
+/// Prints a progress message.
 pub fn say(what: &str) {
     eprintln!("bench: {what}");
 }

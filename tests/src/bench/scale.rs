@@ -33,30 +33,30 @@ use router::Routers;
 /// How long all agents may take to register and all replica sets to have a primary.
 const FORMING_TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// What follows from registration alone is over by then.
+/// The work caused by registration has finished after this long.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Between two switchovers.
+/// The pause between two switchovers.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long a switchover may take to begin and to end.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// All that a group keeps.
+/// Enough to read all the events that a group keeps.
 const EVENTS_READ: u32 = 10_000;
 const REASONS_SHOWN: usize = 12;
 const POLL: Duration = Duration::from_millis(10);
 
-/// How much of it.
+/// The parameters of the scale benchmark.
 #[derive(Clone, Debug)]
 pub struct Size {
     pub tablets: usize,
     pub routers: usize,
     pub switchovers: usize,
-    /// Between two reports of an agent.
+    /// The interval between an agent's reports.
     pub period: Duration,
-    /// How long processor time is counted.
+    /// How long CPU time is measured.
     pub window: Duration,
 }
 
-/// Runs it with a group of its own, of which nothing else was asked.
+/// Runs the scale benchmark on a new group that no other benchmark has used.
 pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     let size = &plan.scale;
     let sets = size.tablets.div_ceil(agents::TABLETS_PER_SET);
@@ -114,16 +114,16 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Vec<Figure>> {
     Ok(figures(size, found))
 }
 
-/// What was found.
+/// The results of the scale benchmark.
 struct ScaleResult {
     leader: usize,
     forming: Duration,
     elections: u64,
-    /// Of each member, in percent of a core.
+    /// Each member's CPU use, in percent of a core.
     shares: Vec<f64>,
     resident_mib: Vec<f64>,
     news_ms: Vec<f64>,
-    /// Orders to take part in a failover; nobody died.
+    /// How many failover orders the agents got, although no tablet failed.
     revoked: u64,
 }
 
@@ -236,8 +236,8 @@ async fn window(group: &Group, length: Duration) -> anyhow::Result<Vec<f64>> {
         .collect())
 }
 
-/// Asks for one switchover; returns the milliseconds from the primary's report that it is read-only, which decides the new epoch,
-/// until the last router has that.
+/// Requests one switchover. Returns the milliseconds from the old primary's read-only report, which triggers the new
+/// epoch, until the last router has that epoch.
 async fn switchover(
     admin: &mut AdminClient<Channel>,
     fleet: &Fleet,
@@ -272,7 +272,7 @@ async fn switchover(
     Ok((last - demoted).as_secs_f64() * 1e3)
 }
 
-/// What the group says that it decided, most frequent first. Names count as one.
+/// Counts the group's event messages, most frequent first. Messages that differ only in numbered names count as one.
 async fn told(admin: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(usize, String)>> {
     let request = wire::ListEventsRequest {
         limit: EVENTS_READ,

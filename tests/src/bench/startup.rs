@@ -21,16 +21,16 @@ use super::{
     group::{Group, MEMBERS},
 };
 
-/// Tablets that register at one time.
+/// The number of tablets that register concurrently.
 const REGISTERING: usize = 64;
-/// An election takes a second or two; more refusals mean that the group does not work.
+/// Enough attempts to outlast an election of a second or two. More refusals mean that the group does not work.
 const MEMBERS_ASKED_MAX: usize = 150;
 const ASK_NEXT: Duration = Duration::from_millis(100);
 /// How long a started member may take before the benchmark gives up.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Registers the tablets with our group: one report each, then their agents are gone.
+/// Registers the tablets with the coordinators. Each agent sends one report and disconnects.
 pub async fn register(members: &[ApiEndpoint], tablets: usize) -> anyhow::Result<()> {
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
@@ -54,7 +54,7 @@ pub async fn register(members: &[ApiEndpoint], tablets: usize) -> anyhow::Result
     Ok(())
 }
 
-/// Asks one member after the other until one takes the registration: the leader may change meanwhile.
+/// Tries the members in turn until one accepts the registration, because the leader may change meanwhile.
 async fn register_one(
     members: &mut impl Iterator<Item = &ApiEndpoint>,
     channel: &mut Option<Channel>,
@@ -79,7 +79,7 @@ async fn register_one(
     Err(refused.context(format!("register tablet {number}")))
 }
 
-/// How long one member takes from its start until it answers and knows its leader, and all together until they serve.
+/// Measures how long one restarted member takes to answer and know its leader, and a restarted group to serve.
 pub async fn measure<C: Client>(group: &mut Group) -> anyhow::Result<(Duration, Duration)> {
     let leader = group.leader::<C>().await?;
     let follower = (leader + 1) % MEMBERS;

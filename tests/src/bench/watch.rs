@@ -18,10 +18,10 @@ use tokio::{
 
 use super::{client::Client, group::Group};
 
-/// How long a change may take to reach everybody before the benchmark gives up.
+/// How long a change may take to reach all watchers before the benchmark fails.
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many watchers have not got the change that is under way.
+/// How many watchers have not yet received the current change.
 #[derive(Default)]
 struct Missing {
     count: AtomicUsize,

@@ -47,7 +47,7 @@ fn start() -> anyhow::Result<()> {
         tls: setting("BENCH_TLS", 0)? != 0,
         parts: parts.split_whitespace().map(str::to_owned).collect(),
     };
-    // One thread for all clients: they cost the same and leave as much of the machine as they can to the servers.
+    // All clients run on one thread, so that their cost is equal and the servers get as much CPU as possible.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -13,13 +13,12 @@ use vt_tests::{
     chaos::{bed::Bed, bench, matrix, row::Row, soak},
 };
 
-/// What is tried.
+/// The programs under test.
 const PROGRAMS: &[&str] = &["vt-coordinator", "vt-agent", "vtctl"];
-/// Says that the namespaces are there.
+/// The argument that tells this program that it is already inside its namespaces.
 const INSIDE: &str = "--inside";
 /// Trials of each event, unless another number is given.
 const TRIALS: usize = 20;
-/// What can be asked for.
 const USAGE: &str = "usage: chaos bench [TRIALS [EVENT...]] | chaos matrix [--list | --fresh | --unhurried] [ROW...] | chaos soak [--restore-every MINUTES] MINUTES [SEED]";
 /// Minutes between two restores of a soak, unless another number is given.
 const RESTORE_EVERY: &str = "10";
@@ -34,9 +33,9 @@ fn main() -> ExitCode {
             print!("{}", matrix::list());
             Ok(true)
         }
-        // A bed for each row.
+        // Each scenario gets a new test cluster.
         ["matrix", "--fresh", ..] => run_matrix(&arguments[2..], true, false),
-        // What takes too long is told, and is no failure.
+        // Exceeded time limits are reported, but are not failures.
         ["matrix", "--unhurried", ..] => run_matrix(&arguments[2..], false, true),
         ["matrix", ..] => run_matrix(&arguments[1..], false, false),
         ["soak", "--restore-every", every, ..] => run_soak(every, &words[3..]),
@@ -53,7 +52,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Each event on a bed of its own: a fresh cluster shows what an old one hides.
+/// Benchmarks each event on its own test cluster, because a used cluster can hide problems.
 fn run_bench(arguments: &[String]) -> anyhow::Result<bool> {
     let (trials, events) = match arguments.split_first() {
         Some((trials, events)) => (trials.parse().context("read TRIALS")?, events),
@@ -80,7 +79,7 @@ fn run_bench(arguments: &[String]) -> anyhow::Result<bool> {
     Ok(lines.iter().all(bench::Timings::is_good))
 }
 
-/// Rows share a bed until one fails, unless each is to have a fresh one.
+/// Runs scenarios. They share a test cluster until one fails, unless `is_fresh` gives each a new one.
 fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyhow::Result<bool> {
     let mut rows = &matrix::chosen(arguments)?[..];
     let mut lines: Vec<matrix::ScenarioResult> = Vec::new();
@@ -95,10 +94,10 @@ fn run_matrix(arguments: &[String], is_fresh: bool, is_unhurried: bool) -> anyho
         }
         rows = &rows[found.len()..];
         lines.append(&mut found);
-        // So that a run that is stopped has shown what it has.
+        // Write the results so far, so that an interrupted run still leaves them.
         fs::write("chaos.json", serde_json::to_string_pretty(&lines)?)?;
     }
-    // A bound is the 99th percentile of many trials, and the disk of a machine that is shared stands still now and then.
+    // Retry scenarios that were only late: bounds are 99th percentiles, and a shared machine's disk sometimes stalls.
     let is_late = |line: &&mut matrix::ScenarioResult| !is_unhurried && line.is_only_late();
     for line in lines.iter_mut().filter(is_late) {
         println!("{} {} was late: once more", line.number, line.name);
@@ -131,7 +130,7 @@ fn run_soak(every: &str, words: &[&str]) -> anyhow::Result<bool> {
     Ok(line.wrong.is_empty())
 }
 
-/// Runs this program in namespaces of its own; what it writes down there is the answer.
+/// Runs this program again in new namespaces, and returns the results that it writes there.
 fn on_a_bed<T: serde::de::DeserializeOwned>(arguments: &[&str]) -> anyhow::Result<Vec<T>> {
     namespaces::check_machine()?;
     leftovers::remove();
@@ -152,7 +151,7 @@ fn on_a_bed<T: serde::de::DeserializeOwned>(arguments: &[&str]) -> anyhow::Resul
     Ok(found)
 }
 
-/// A line for everything that was played.
+/// The result file, with one line for each scenario or event that was run.
 const FOUND: &str = "found";
 
 #[tokio::main]

@@ -10,11 +10,11 @@ use vt_tests::{
     fire::inside::{self, Settings},
 };
 
-/// What is tried.
+/// The program under test.
 const PROGRAM: &str = "vt-coordinator";
-/// Says that the namespaces are there.
+/// The argument that tells this program that it is already inside its namespaces.
 const INSIDE: &str = "--inside";
-/// Long enough to deal out most of what can happen, short enough for every run of the tests.
+/// The default duration: long enough for most kinds of fault, and short enough for every test run.
 const SECONDS: u64 = 30;
 
 fn main() -> ExitCode {

@@ -1,5 +1,5 @@
-//! Backups on the test bed: a store, backups that are interrupted by faults, and restores that are compared with the
-//! acknowledged writes.
+//! Backups in the test cluster: a store, backups that are interrupted by faults, and restores that are compared with
+//! the acknowledged writes.
 
 use std::{
     collections::BTreeSet,
@@ -15,10 +15,10 @@ use serde::Deserialize;
 use super::{FRONT, HOSTS, KEYSPACE, alias, bed::Bed};
 use crate::cluster::writer::{self, Ledger};
 
-/// A restore may have to apply the log of many phases.
+/// Long, because a restore may have to apply the binary log of many soak phases.
 const WORK_LIMIT: Duration = Duration::from_secs(1_200);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The keyspace that gets restored rows.
+/// The keyspace that tables are restored into.
 const SIDE: &str = "restored";
 
 #[derive(Debug, Deserialize)]
@@ -26,24 +26,24 @@ struct Listed {
     state: String,
 }
 
-/// A moment, and what the clients knew of their writes by then.
+/// A point in time, and the state of the clients' writes at that time.
 #[derive(Clone, Debug)]
 pub struct Moment {
     time: SystemTime,
-    /// Acknowledged before it.
+    /// The writes acknowledged before this time.
     certain: BTreeSet<u64>,
-    /// Under way then, or never answered.
+    /// The writes that were in flight at this time, or were never answered.
     possible: BTreeSet<u64>,
 }
 
 impl Moment {
-    /// So many thousandths of the way from the first acknowledgement to the last.
+    /// The time at `thousandths`/1000 of the span from the first acknowledged write to the last.
     pub fn of(ledger: &Ledger, thousandths: u32) -> Option<Self> {
         let ends = || ledger.times.values().map(|(_, ended)| *ended);
         let (first, last) = (ends().min()?, ends().max()?);
         let at = first + (last - first) * thousandths / 1_000;
         let (before, time, after) = (Instant::now(), SystemTime::now(), Instant::now());
-        // The two clocks cannot be read at once, and servers cut their times to microseconds.
+        // Allow a margin: the two clocks cannot be read simultaneously, and servers truncate times to microseconds.
         let doubt = after - before + Duration::from_millis(1);
         let mut moment = Self {
             time: time - (before - at),
@@ -108,7 +108,7 @@ pub async fn begin(bed: &Bed) -> anyhow::Result<()> {
     bed.vtctl(&create).await.map(drop)
 }
 
-/// The host that was told last to give a copy.
+/// The host that was most recently chosen as the donor of a backup.
 pub async fn donor(bed: &Bed) -> anyhow::Result<usize> {
     let mut events = bed.events_after(0).await?;
     events.retain(|it| it.kind == "backup.begun");
@@ -132,7 +132,7 @@ pub async fn verified(bed: &Bed) -> anyhow::Result<()> {
     }
 }
 
-/// Restores the writers' table as it was then, compares it, and removes it. Says how it went.
+/// Restores the writers' table to `moment`, checks its rows, and drops it. Returns a summary.
 pub async fn restore(bed: &Bed, moment: &Moment) -> anyhow::Result<String> {
     let (table, time) = (format!("{KEYSPACE}.acknowledged_write"), moment.text());
     let compared = async {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restore_has_what_was_acknowledged_and_nothing_later() {
+    fn a_restore_must_have_all_earlier_acknowledged_writes_and_no_later_ones() {
         let start = Instant::now() - Duration::from_secs(1);
         let at = |ms| start + Duration::from_millis(ms);
         let mut ledger = Ledger::default();

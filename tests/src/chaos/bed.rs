@@ -25,13 +25,13 @@ use crate::{
     },
 };
 
-/// Longer than anything takes on a slow machine that still works.
+/// The timeout of a wait: longer than any step takes, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// Three data directories are made at the first start.
+/// The timeout of the first start, which initializes three data directories.
 const FIRST_START: Duration = Duration::from_secs(300);
-/// What an operator waits for an answer.
+/// The default timeout of a `vtctl` command.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks. Each starts a program, which takes its share of the two processors from those who are to serve.
+/// The polling interval. Each poll starts a program, which takes CPU time from the servers on a two-core machine.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Everything that runs on a host.
@@ -48,7 +48,7 @@ pub struct Bed {
     pub hosts: Vec<Host>,
 }
 
-/// What was decided, as `vtctl events` tells it.
+/// An event, as `vtctl events` reports it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Event {
     pub sequence: u64,
@@ -58,8 +58,8 @@ pub struct Event {
 }
 
 impl Bed {
-    /// Makes network, disks and files, starts everything and waits until the keyspace can be written to. Expects namespaces of its
-    /// own: see [`namespaces`].
+    /// Creates the network, disks and files, starts all programs, and waits until the keyspace is writable. Must run in
+    /// its own [`namespaces`].
     pub async fn make(programs: &Path, directory: &Path) -> anyhow::Result<Self> {
         namespaces::hide_names()?;
         network::make(HOSTS_MAX).context("make a network between namespaces")?;
@@ -90,7 +90,7 @@ impl Bed {
         self.hosts.len() == HOSTS_MAX
     }
 
-    /// Copies binary logs and relay logs out of the disks that are about to go: they tell why tablets differ.
+    /// Copies binary logs and relay logs off the disks before those are removed, to help explain why tablets differ.
     pub fn keep_logs(&self) -> anyhow::Result<()> {
         for host in (0..self.hosts.len()).filter(|host| *host != FRONT) {
             let kept = self.files.directory.join(format!("logs{host}"));
@@ -110,15 +110,15 @@ impl Bed {
         Ok(())
     }
 
-    /// Whatever was done is taken back, everything runs, and the cluster is whole within the limit.
+    /// Repairs all faults, starts all programs, and waits up to `limit` for the cluster to be healthy.
     pub async fn heal(&mut self, limit: Duration) -> anyhow::Result<ReplicaSet> {
         network::heal(self.hosts.len())?;
         self.hosts.iter_mut().try_for_each(Host::heal)?;
         self.wait_until_whole(limit).await
     }
 
-    /// Starts the agents anew. Trial after trial kills the same servers soon after their start, and an agent lets a mysqld that ends time
-    /// and again wait longer for its next start.
+    /// Restarts the agents to reset their back-off. Trials kill the same servers soon after their start, and an agent
+    /// waits ever longer before it restarts a mysqld that keeps exiting.
     pub async fn forget_ends(&mut self) -> anyhow::Result<()> {
         for host in &mut self.hosts {
             host.kill(&[Program::Agent])?;
@@ -128,7 +128,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Waits until one serves and all others replicate and acknowledge, in every replica set. Returns the first set.
+    /// Waits until each replica set's primary serves and all replicas replicate and acknowledge. Returns the first set.
     pub async fn wait_until_whole(&self, limit: Duration) -> anyhow::Result<ReplicaSet> {
         if self.has_second_set() {
             self.wait_for(Set::Second, "a whole second set", limit, is_whole)
@@ -140,7 +140,7 @@ impl Bed {
         }
     }
 
-    /// All that the coordinators and the servers say of the replica set, for whoever has to find out what holds it up.
+    /// Collects the coordinators' and servers' status of the replica set, to diagnose why it is not healthy.
     async fn story(&self) -> String {
         let mut story = String::from("not whole:");
         let asked: [&[&str]; 2] = [
@@ -203,14 +203,14 @@ impl Bed {
         self.json(&["replica-set", "show", set.name()]).await
     }
 
-    /// Which host's coordinator leads.
+    /// The host whose coordinator is the leader.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let cluster: Cluster = self.json(&["cluster", "show"]).await?;
         let leader = usize::try_from(cluster.leader_id)?.checked_sub(1);
         leader.context("a leader")
     }
 
-    /// Hands leadership over, unless that host leads already.
+    /// Transfers leadership to this host's coordinator, unless it is the leader already.
     pub async fn lead(&self, host: usize) -> anyhow::Result<()> {
         if self.leader().await? != host {
             let id = (host + 1).to_string();
@@ -220,24 +220,24 @@ impl Bed {
         Ok(())
     }
 
-    /// How the last change of the primary went.
+    /// The output of `vtctl why` about the last change of primary.
     pub async fn why(&self) -> anyhow::Result<Why> {
         self.json(&["why", REPLICA_SET]).await
     }
 
-    /// What was decided after an event of that number.
+    /// The events after this sequence number.
     pub async fn events_after(&self, sequence: u64) -> anyhow::Result<Vec<Event>> {
         let events: Vec<Event> = self.json(&["events", "--limit", "1000"]).await?;
         let later = events.into_iter().filter(|event| event.sequence > sequence);
         Ok(later.collect())
     }
 
-    /// Runs `vtctl` on this cluster; its output is the answer, a failure an error that has its words.
+    /// Runs `vtctl` on this cluster and returns its output. A failure becomes an error with its message.
     pub async fn vtctl(&self, arguments: &[&str]) -> anyhow::Result<String> {
         self.vtctl_within(arguments, ANSWER_TIMEOUT).await
     }
 
-    /// The same for what takes its time.
+    /// Like `vtctl`, with a custom timeout for slow commands.
     pub async fn vtctl_within(
         &self,
         arguments: &[&str],
@@ -271,14 +271,14 @@ impl Bed {
         serde_json::from_str(&answer).context("read what vtctl says")
     }
 
-    /// Where each tablet can be asked directly.
+    /// Each tablet's alias, and a login for connecting directly to its mysqld.
     pub fn tablets(&self) -> Vec<(String, Login)> {
         let tablet = |host| (alias(host), self.files.mysqld(host));
         (0..HOSTS).map(tablet).collect()
     }
 }
 
-/// What a server knows of its replication and of whoever is connected.
+/// A server's replication status and process list, as text.
 async fn said_by(login: &Login) -> anyhow::Result<String> {
     let mut conn = login.connect(None).await?;
     let mut said = String::new();
@@ -299,7 +299,7 @@ async fn said_by(login: &Login) -> anyhow::Result<String> {
     Ok(said)
 }
 
-/// Which host's tablet is primary.
+/// The host whose tablet is the primary.
 pub fn primary(set: &ReplicaSet) -> anyhow::Result<usize> {
     let primary = set.primary.as_deref();
     let host = (0..HOSTS_MAX).find(|host| primary == Some(&alias(*host)));

@@ -13,7 +13,7 @@ use super::{
     trial::{self, TrialResult},
 };
 
-/// A row of the table: what happens, and the longest gap that clients should see.
+/// A benchmarked fault, and the targets for the longest write gap that clients see.
 struct Row {
     name: &'static str,
     fault: Fault,
@@ -30,7 +30,7 @@ const fn row(name: &'static str, fault: Fault, p50_ms: u64, p99_ms: u64) -> Row 
     }
 }
 
-/// No gap: what writers see of each other on a busy machine.
+/// A write gap up to this many ms counts as no outage: it is normal on a busy machine.
 const UNNOTICED: u64 = 200;
 
 const ROWS: &[Row] = &[
@@ -52,21 +52,21 @@ const ROWS: &[Row] = &[
     ),
 ];
 
-/// Names that can be asked for.
+/// The names of the events that can be benchmarked.
 pub fn names() -> Vec<&'static str> {
     ROWS.iter().map(|row| row.name).collect()
 }
 
-/// A line of the table; milliseconds.
+/// One line of the result table. Times are in milliseconds.
 #[derive(Serialize, Deserialize)]
 pub struct Timings {
     event: String,
     trials: usize,
-    /// Lost something, did not come back, or nothing was written before it was healed.
+    /// Trials in which a write was lost, the cluster did not recover, or no write succeeded before the repair.
     failed: usize,
     gap_p50: Option<u128>,
     gap_max: Option<u128>,
-    /// Medians; they don't add up to that of the gap.
+    /// The median of each phase. These do not add up to the median gap.
     phases: String,
     target_p50: u128,
     target_p99: u128,
@@ -77,7 +77,7 @@ pub struct Timings {
 }
 
 impl Timings {
-    /// Of a row for which there was no bed.
+    /// The result for an event whose test cluster could not be started.
     pub fn not_played(event: &str) -> Self {
         Self {
             event: event.to_owned(),
@@ -95,13 +95,13 @@ impl Timings {
         }
     }
 
-    /// Whether every trial kept its promises.
+    /// Whether every trial passed.
     pub fn is_good(&self) -> bool {
         self.failed == 0
     }
 }
 
-/// Plays so many trials of a row and adds its line to the file. Returns whether every trial kept its promises.
+/// Runs `trials` trials of an event, and appends the result to `file`. Returns whether all of them passed.
 pub async fn run(bed: &mut Bed, name: &str, trials: usize, file: &Path) -> anyhow::Result<bool> {
     let mut rows = ROWS.iter().filter(|row| row.name == name);
     let row = rows.next().context("a row of that name")?;
@@ -129,7 +129,7 @@ pub async fn run(bed: &mut Bed, name: &str, trials: usize, file: &Path) -> anyho
     Ok(failed == 0)
 }
 
-/// Where the time of the longest gap went.
+/// Prints the phases and events of the trial with the longest gap, if that missed its target.
 fn tell_worst(row: &Row, outcomes: &[TrialResult]) {
     let worst = outcomes
         .iter()
@@ -147,7 +147,7 @@ fn tell_worst(row: &Row, outcomes: &[TrialResult]) {
 }
 
 fn line(row: &Row, trials: usize, outcomes: &[TrialResult], failed: usize) -> Timings {
-    // Where nothing came, there is no figure to tell.
+    // If writes never resumed in some trial, no gap is reported.
     let gaps: Option<Vec<_>> = outcomes.iter().map(|it| it.gap).collect();
     let gaps = gaps.unwrap_or_default();
     let phases: Vec<_> = outcomes.iter().map(|it| it.phases.clone()).collect();
@@ -191,7 +191,7 @@ fn median<T: Ord + Copy>(times: &[T]) -> Option<T> {
     sorted.get(sorted.len() / 2).copied()
 }
 
-/// All lines, for people.
+/// Formats all results as a Markdown table.
 pub fn table(lines: &[Timings]) -> String {
     let mut text = "| event | trials | gap p50 / target | longest gap / target p99 | phases p50, ms | whole p50 / longest | unknown | refused | lost |\n\
                     |---|---|---|---|---|---|---|---|---|\n"
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_median_is_of_the_trials_that_had_the_phase() {
+    fn a_phases_median_counts_only_the_trials_that_had_that_phase() {
         let phase = |name: &str, ms| Phase {
             name: name.to_owned(),
             ms,

@@ -9,28 +9,28 @@ use super::{
 };
 use crate::bed::network;
 
-/// Something that is done to a whole cluster whose primary is known.
+/// A fault that is injected into a healthy cluster with a known primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     Switchover,
     KillMysqld,
-    /// Every process of the host at once; its kernel lives and resets connections.
+    /// Kills all processes of the host at once. Its kernel stays up and resets connections.
     KillHost,
-    /// Packets vanish both ways; nobody gets a reset.
+    /// Drops the host's packets in both directions, without any connection reset.
     CutHost,
-    /// Every process stands still; connections are kept and still accepted.
+    /// Pauses all processes of the host. Connections stay open, and new ones are still accepted.
     FreezeHost,
     StopMysqld,
     FreezeDisk,
     FillDisk,
-    /// The host is cut off and its coordinator leads.
+    /// Cuts off the primary's host while its coordinator is the leader.
     CutHostOfLeader,
     KillAgent,
     KillCoordinators,
 }
 
 impl Fault {
-    /// Which coordinator is to lead before it happens: what happens to the primary alone must leave the leader alone.
+    /// The coordinator to make leader before the fault, so that a fault aimed only at the primary spares the leader.
     pub fn leader(self, primary: usize) -> usize {
         match self {
             Self::CutHostOfLeader => primary,
@@ -43,17 +43,16 @@ impl Fault {
         !matches!(self, Self::KillAgent | Self::KillCoordinators)
     }
 
-    /// Whether the old primary's server ends, at once or when another has taken over.
+    /// Whether the old primary's mysqld exits, immediately or after another has taken over.
     pub fn ends_mysqld(self) -> bool {
         self.moves_primary() && self != Self::Switchover
     }
 
-    /// Whether the old primary comes back without anybody's help.
+    /// Whether the old primary recovers without the test repairing anything.
     pub fn heals_itself(self) -> bool {
         matches!(self, Self::Switchover | Self::KillMysqld)
     }
 
-    /// Lets it happen.
     pub async fn inject(self, bed: &mut Bed, primary: usize) -> anyhow::Result<()> {
         let next = alias((primary + 1) % HOSTS);
         let host = &mut bed.hosts[primary];

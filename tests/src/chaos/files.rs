@@ -23,21 +23,21 @@ pub const MYSQLD_PORT: u16 = 3306;
 const ROUTER_PORT: u16 = 3307;
 /// The application's user at every router.
 const USER: &str = "app";
-/// Small servers start soon; what matters here is independent of their size.
+/// Small servers start quickly, and these tests do not depend on their size.
 const MY_CNF: &str =
     "[mysqld]\ninnodb_buffer_pool_size=64M\ninnodb_redo_log_capacity=64M\nmax_connections=200\n";
 
-/// Where a run's programs and files lie.
+/// The locations of a run's programs and files.
 #[derive(Clone, Debug)]
 pub struct Files {
     pub programs: PathBuf,
     pub directory: PathBuf,
-    /// Drawn for this run, for all accounts alike.
+    /// A random password for this run, shared by all accounts.
     password: String,
 }
 
 impl Files {
-    /// Writes everything.
+    /// Writes all certificates, passwords and configurations.
     pub fn write(programs: &Path, directory: &Path) -> anyhow::Result<Self> {
         let files = Self {
             programs: programs.to_owned(),
@@ -118,7 +118,7 @@ impl Files {
         self.login(host, MYSQLD_PORT, "vt_app")
     }
 
-    /// A session that may everything, at the mysqld of a host; also where its network is gone.
+    /// Options for a fully privileged session on a host's mysqld. It uses the socket, so it works without the network.
     pub fn admin(&self, host: usize) -> mysql_async::Opts {
         let socket = self.socket(host);
         mysql_async::OptsBuilder::default()
@@ -128,7 +128,7 @@ impl Files {
             .into()
     }
 
-    /// MySQL's own client, as the root user of the host: by its socket and without a password.
+    /// The `mysql` client, logging in as root over the host's socket without a password.
     pub fn root(&self, host: usize) -> anyhow::Result<Command> {
         let prefix = std::env::var_os("VT_MYSQL_PREFIX").context("set VT_MYSQL_PREFIX")?;
         let mut client = Command::new(Path::new(&prefix).join("bin/mysql"));
@@ -143,7 +143,7 @@ impl Files {
         Ok(client)
     }
 
-    /// Of the mysqld of a host.
+    /// The socket of a host's mysqld.
     fn socket(&self, host: usize) -> PathBuf {
         self.directory.join(format!("agent{host}/mysqld.sock"))
     }

@@ -20,16 +20,15 @@ use nix::{
 use super::{FRONT, HOSTS, bed::EVERYTHING, files::Files};
 use crate::bed::{disk::Disk, network};
 
-/// Bytes of a mysqld's filesystem: a small server and the binary logs of a run.
+/// The size in bytes of a mysqld's filesystem: enough for a small server and a run's binary logs.
 const DISK_SIZE: u64 = 2 * 1024 * 1024 * 1024;
 /// Bytes of a coordinator's filesystem.
 const COORDINATOR_DISK_SIZE: u64 = 256 * 1024 * 1024;
-/// A killed process is gone by then, unless its disk is frozen.
+/// A killed process exits within this time, unless its disk is frozen.
 const DEATH_TIMEOUT: Duration = Duration::from_secs(20);
-/// All that programs see of the environment of whoever plays: services see no more. An SSL_CERT_FILE, as shells have it, cost replicas
-/// 20 ms of a processor each time they connected.
+/// The only environment variables that programs inherit, since services get no more. An inherited SSL_CERT_FILE once
+/// cost replicas 20 ms of CPU time per connection.
 const KEPT_VARIABLES: [&str; 3] = ["PATH", "VT_MYSQL_PREFIX", "RUST_LOG"];
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What runs on a host.
@@ -45,15 +44,15 @@ pub enum Program {
 pub struct Host {
     pub number: usize,
     files: Files,
-    /// Of its mysqld; the host of the application has none.
+    /// The disk of this host's mysqld. The application's host has none.
     pub disk: Option<Disk>,
-    /// Of its coordinator.
+    /// The disk of this host's coordinator.
     coordinator_disk: Option<Disk>,
     children: Vec<Child>,
 }
 
 impl Host {
-    /// Makes its disks; nothing runs yet.
+    /// Creates the host's disks, without starting any program.
     pub fn make(number: usize, files: &Files) -> anyhow::Result<Self> {
         let image = files.directory.join(format!("disk{number}.image"));
         let disk = (number != FRONT)
@@ -72,19 +71,19 @@ impl Host {
         })
     }
 
-    /// The disk of its mysqld.
+    /// The disk of this host's mysqld.
     pub fn disk(&mut self) -> anyhow::Result<&mut Disk> {
         self.disk.as_mut().context("a host with a mysqld")
     }
 
-    /// The disk of its coordinator.
+    /// The disk of this host's coordinator.
     pub fn coordinator_disk(&mut self) -> anyhow::Result<&mut Disk> {
         self.coordinator_disk
             .as_mut()
             .context("a host with a coordinator")
     }
 
-    /// Starts what does not run: what its service manager would start.
+    /// Starts the programs that are not running, as a service manager would.
     pub fn start(&mut self) -> anyhow::Result<()> {
         let runs = self.processes()?;
         for (program, name) in [
@@ -99,7 +98,7 @@ impl Host {
         Ok(())
     }
 
-    /// Takes back whatever was done to its disk and its processes, and starts what does not run.
+    /// Repairs all faults of the host's disks and processes, and starts the programs that are not running.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         for disk in self.disk.iter_mut().chain(&mut self.coordinator_disk) {
             disk.thaw()?;
@@ -114,7 +113,7 @@ impl Host {
         self.start()
     }
 
-    /// All its processes end, and its disk is mounted anew.
+    /// Kills all of the host's processes, and remounts its disk.
     pub fn start_over(&mut self) -> anyhow::Result<()> {
         self.kill(EVERYTHING)?;
         self.disk()?.mount_again()
@@ -127,7 +126,7 @@ impl Host {
         let log = File::options().create(true).append(true).open(log)?;
         let kept = KEPT_VARIABLES.iter();
         let kept = kept.filter_map(|name| Some((name, env::var_os(name)?)));
-        // nsenter becomes the program, so its process is ours.
+        // nsenter execs the program, so the child process is the program itself.
         let child = Command::new("nsenter")
             .env_clear()
             .envs(kept)
@@ -145,9 +144,9 @@ impl Host {
         Ok(())
     }
 
-    /// What runs on it now.
+    /// The processes that are running on this host.
     pub fn processes(&mut self) -> anyhow::Result<Vec<(Program, Pid)>> {
-        // Ended ones are not to be seen as running.
+        // Reap exited children, so that they are not listed as running.
         self.children
             .retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
         let inside = fs::metadata(network::namespace(self.number))?.ino();
@@ -176,7 +175,7 @@ impl Host {
         Ok(())
     }
 
-    /// Kills these programs and waits until they are gone, with all that they held.
+    /// Kills these programs, and waits until they have exited and released their files.
     pub fn kill(&mut self, programs: &[Program]) -> anyhow::Result<()> {
         let mut killed = self.processes()?;
         killed.retain(|(it, _)| programs.contains(it));
@@ -199,14 +198,14 @@ impl Host {
     }
 }
 
-/// Whether a process that was killed still holds files: what it is cannot be told any more before it has let go of them.
+/// Whether a killed process may still hold files. Its program can no longer be identified before it releases them.
 fn is_dying(pid: Pid) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/stat"));
     let after_name = status.as_deref().unwrap_or_default().rsplit_once(") ");
     after_name.is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
 }
 
-/// What a process is, if it is ours and lives in that network namespace.
+/// Which of our programs a process is, if it runs in the network namespace `inside`.
 fn program(pid: i32, inside: u64) -> Option<Program> {
     let folder = Path::new("/proc").join(pid.to_string());
     let namespace = fs::metadata(folder.join("ns/net")).ok()?;

@@ -1,5 +1,4 @@
-//! Runs the fault scenarios one after another on one test bed until one fails, and reports the results as a table and
-//! as JSON.
+//! Runs the fault scenarios in turn on one test cluster until one fails, and reports the results as a table and JSON.
 
 use std::{
     fs::{self, File},
@@ -17,7 +16,7 @@ use super::{
     rows::{KNOWN, OUT},
 };
 
-/// What came of a row.
+/// The result of one scenario.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ScenarioResult {
     pub number: String,
@@ -32,7 +31,7 @@ pub struct ScenarioResult {
     pub unknown: usize,
     pub wrong: Vec<String>,
     pub late: Vec<String>,
-    /// It was late before, by itself, and was played again: the gap of that time.
+    /// The gap of the first attempt, if the scenario was repeated because it had only exceeded a time limit.
     pub first_gap_ms: Option<u64>,
     pub seconds: u64,
 }
@@ -48,7 +47,7 @@ impl ScenarioResult {
         }
     }
 
-    /// Of a row that could not be played.
+    /// The result for a scenario that could not be run.
     pub fn not_played(row: &Row, why: &str) -> Self {
         Self {
             wrong: vec![why.to_owned()],
@@ -73,7 +72,7 @@ impl ScenarioResult {
         known.next().map(|(_, why)| *why)
     }
 
-    /// The same row, played again because it was late and nothing else.
+    /// Combines this result with that of a second attempt, made because the first only exceeded a time limit.
     pub fn again(self, second: Self) -> Self {
         Self {
             first_gap_ms: Some(self.gap_ms),
@@ -88,7 +87,7 @@ impl ScenarioResult {
         !self.is_good() && self.wrong.is_empty()
     }
 
-    /// Whether nothing is wrong that is not known to be.
+    /// Whether the scenario passed, or is a known failure.
     pub fn is_good(&self) -> bool {
         self.is_right() || self.known().is_some()
     }
@@ -117,7 +116,7 @@ impl ScenarioResult {
     }
 }
 
-/// The rows that are called by these words, or all.
+/// The scenarios that these numbers or names select; all if none are given.
 pub fn chosen(words: &[String]) -> anyhow::Result<Vec<&'static Row>> {
     let all = row::all();
     for word in words {
@@ -132,8 +131,8 @@ pub fn chosen(words: &[String]) -> anyhow::Result<Vec<&'static Row>> {
     Ok(all.into_iter().filter(is_chosen).collect())
 }
 
-/// Plays rows on a bed and adds a line to the file for each. Returns whether all of them were played: after one that fails, or
-/// that leaves a bed of no use, it ends.
+/// Runs scenarios, and appends each result to `file`. Stops after one that fails or leaves the test cluster unusable.
+/// Returns whether all were run.
 pub async fn run(bed: &mut Bed, rows: &[&Row], file: &Path) -> anyhow::Result<bool> {
     for row in rows {
         let (line, is_bed_lost) = play_row(bed, row).await;
@@ -192,21 +191,21 @@ fn tell(row: &Row, swept_ms: u64, outcome: &PlayResult) {
     play::tell_trouble(outcome);
 }
 
-/// Adds a line, so that what was played is known whatever comes next.
+/// Appends a result at once, so that it survives a later failure.
 pub fn append(file: &Path, line: &impl Serialize) -> anyhow::Result<()> {
     let mut file = File::options().create(true).append(true).open(file)?;
     writeln!(file, "{}", serde_json::to_string(line)?)?;
     Ok(())
 }
 
-/// What was added; nothing if there is no file.
+/// Reads the appended results; empty if the file does not exist.
 pub fn lines<T: serde::de::DeserializeOwned>(file: &Path) -> anyhow::Result<Vec<T>> {
     let text = fs::read_to_string(file).unwrap_or_default();
     let lines = text.lines().map(serde_json::from_str);
     Ok(lines.collect::<Result<_, _>>()?)
 }
 
-/// All lines, for people.
+/// Formats all results as a Markdown table.
 pub fn table(lines: &[ScenarioResult]) -> String {
     let mut text = "| row | what | must hold | longest gap / bound | whole | unknown | verdict |\n|---|---|---|---|---|---|---|\n".to_owned();
     for line in lines {
@@ -231,7 +230,7 @@ pub fn table(lines: &[ScenarioResult]) -> String {
     text
 }
 
-/// The last line of a run.
+/// The summary line that is printed at the end of a run.
 pub fn summary(lines: &[ScenarioResult]) -> String {
     let count = |is: fn(&ScenarioResult) -> bool| lines.iter().filter(|it| is(it)).count();
     let known = count(|it| !it.is_right() && it.known().is_some());
@@ -248,7 +247,7 @@ pub fn summary(lines: &[ScenarioResult]) -> String {
     )
 }
 
-/// All rows, and those that are not played.
+/// Lists all scenarios, including those that cannot be run.
 pub fn list() -> String {
     let mut text = String::new();
     for row in row::all() {

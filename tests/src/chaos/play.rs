@@ -1,5 +1,5 @@
 //! Runs one trial of a fault scenario: starts writers and readers, runs the steps, repairs the faults and checks all
-//! guarantees. Failures are reported in the outcome; it never returns before the test bed is repaired.
+//! guarantees. Failures are reported in the outcome; it never returns before the test cluster is repaired.
 
 use std::{
     slice,
@@ -26,49 +26,49 @@ use crate::cluster::{
     writer::{Ledger, Writers},
 };
 
-/// On a machine that has other things to do, all hosts on two processors, so many times the bound of a row is accepted.
+/// A scenario may exceed its time limits by this factor, because all hosts share two CPUs of a busy machine.
 pub const LOADED_FACTOR: u32 = 2;
-/// Writers, all through the router of the application's host.
+/// The number of writers, which all use the router on the application's host.
 pub const WRITERS: usize = 8;
-/// Writes that show that writes go on.
+/// This many acknowledged writes show that writing has resumed.
 const WRITES: usize = 50;
-/// Longer than any failover that works takes on a busy machine.
+/// The failover timeout: longer than any successful failover takes on a busy machine.
 const MOVE_LIMIT: Duration = Duration::from_secs(30);
-/// How long writers do not pause although replicas have to catch up.
+/// How long writers stay at full speed while replicas catch up after the repair.
 const UNHINDERED: Duration = Duration::from_secs(60);
-/// Until the coordinators say what they wait for.
+/// How long the coordinators may take to report why they are blocked.
 const SAID_LIMIT: Duration = Duration::from_secs(20);
-/// What is under way when writes stop has an answer by then.
+/// Writes that are in flight when an outage begins get their response within this time.
 const SETTLING: Duration = Duration::from_millis(300);
-/// Between two questions, each of which starts a program.
+/// The polling interval; each poll starts a program.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest gap between writes to a replica set while the other one fails.
+/// The longest allowed gap between writes to one replica set while the other one fails.
 const UNTOUCHED_GAP: Duration = Duration::from_millis(500);
 
-/// What came of a trial.
+/// The result of a trial.
 #[derive(Clone, Debug, Default)]
 pub struct PlayResult {
-    /// The longest time between two successful writes until it was healed.
+    /// The longest time between two successful writes before the faults were repaired.
     pub gap: Duration,
-    /// When that was over: where it is too long, events say what happened until then.
+    /// When that gap ended. If it is too long, the events up to this time explain why.
     pub gap_end: Option<SystemTime>,
-    /// The same from the healing on.
+    /// The longest time between two successful writes after the faults were repaired.
     pub gap_healing: Duration,
-    /// From the healing on.
+    /// The time from the repair until the cluster was healthy.
     pub whole: Duration,
     pub acknowledged: usize,
     pub unknown: usize,
-    /// What each client was told, and when.
+    /// The response to each write, and its time.
     pub ledger: Ledger,
-    /// What does not hold.
+    /// The guarantees that were violated.
     pub wrong: Vec<String>,
-    /// What took too long.
+    /// The time limits that were exceeded.
     pub late: Vec<String>,
-    /// What the coordinators decided meanwhile.
+    /// The coordinators' events during the trial.
     pub events: Vec<Event>,
-    /// What clients were told.
+    /// The error messages that clients got.
     pub errors: Vec<String>,
-    /// The bed cannot be used any more.
+    /// The test cluster is no longer usable.
     pub is_bed_lost: bool,
 }
 
@@ -78,7 +78,7 @@ impl PlayResult {
     }
 }
 
-/// Plays a row once, on a bed that is whole.
+/// Runs one trial of a scenario on a healthy test cluster.
 pub async fn play(bed: &mut Bed, row: &Row, swept_ms: u64) -> PlayResult {
     let mut outcome = PlayResult::default();
     if let Err(error) = try_to_play(bed, row, swept_ms, &mut outcome).await {
@@ -113,7 +113,7 @@ async fn try_to_play(
     scene.end(bounds, outcome).await
 }
 
-/// Plays a phase of a soak that began then.
+/// Runs one phase of a soak test that started at `began`.
 pub async fn play_phase(bed: &mut Bed, phase: &Phase, began: Instant) -> PlayResult {
     let mut outcome = PlayResult::default();
     if let Err(error) = try_to_play_phase(bed, phase, began, &mut outcome).await {
@@ -133,7 +133,7 @@ async fn try_to_play_phase(
     for timed in &phase.steps {
         tokio::time::sleep_until(start + Duration::from_millis(timed.at_ms)).await;
         println!("{}  {}: {:?}", soak::stamp(began), timed.row, timed.step);
-        // Where two meet, the second may find nobody to whom it could be done.
+        // When scenarios overlap, a step may find no target left.
         if let Err(error) = scene.stage.inject(timed.step).await {
             println!("{}  not done: {error:#}", soak::stamp(began));
         }
@@ -148,7 +148,7 @@ async fn try_to_play_phase(
     Ok(())
 }
 
-/// What a trial is measured by.
+/// The limits that a trial must meet.
 struct Bounds {
     epochs: (u64, u64),
     gap_ms: Option<u64>,
@@ -157,7 +157,7 @@ struct Bounds {
 }
 
 impl Bounds {
-    /// Nothing but what always holds.
+    /// No limits: only the guarantees that always apply are checked.
     const NONE: Self = Self {
         epochs: (0, u64::MAX),
         gap_ms: None,
@@ -166,17 +166,17 @@ impl Bounds {
     };
 }
 
-/// A row that is being played.
+/// A running scenario, with its clients.
 struct RunningScenario<'a> {
     stage: Stage<'a>,
     writers: Writers,
     readers: Readers,
-    /// On a bed with two replica sets.
+    /// The sharded workload, if the test cluster has two replica sets.
     sharded: Option<Workload>,
     before: ReplicaSet,
-    /// The newest event before.
+    /// The sequence number of the newest event before the scenario.
     seen: u64,
-    /// The epoch from which the next move counts.
+    /// The next change of primary must lead to an epoch after this one.
     epoch: u64,
 }
 
@@ -249,7 +249,7 @@ impl<'a> RunningScenario<'a> {
             }
             ScenarioStep::Told(kind) => self.wait_until_told(kind).await?,
             ScenarioStep::BackedUp => {
-                // A test restore has a low priority, and writers who never pause would leave it no processor.
+                // A test restore has low priority, and writers at full speed would leave it no CPU time.
                 self.writers.slow_down();
                 backups::verified(bed).await?;
             }
@@ -285,7 +285,7 @@ impl<'a> RunningScenario<'a> {
         }
     }
 
-    /// Heals, waits until all is well, and looks for everything that was promised.
+    /// Repairs the faults, waits until the cluster is healthy, and checks all guarantees.
     async fn end(mut self, bounds: Bounds, outcome: &mut PlayResult) -> anyhow::Result<()> {
         outcome.gap = self.writers.longest_gap();
         outcome.gap_end = self.writers.gap_end();
@@ -294,7 +294,7 @@ impl<'a> RunningScenario<'a> {
         self.stage.clear().await?;
         let mut after = self.stage.bed.heal(UNHINDERED).await;
         if after.is_err() {
-            // A replica may be behind by what was written in half a minute, and shares processors and a disk with writers who do not pause.
+            // A replica may be half a minute of writes behind, and competes with the writers for CPU and disk.
             self.writers.slow_down();
             after = self.stage.bed.wait_until_whole(PATIENCE).await;
         }
@@ -342,10 +342,10 @@ impl<'a> RunningScenario<'a> {
         Ok(())
     }
 
-    /// Looks for everything that was promised.
+    /// Stops the clients and checks all guarantees.
     async fn judge(mut self, bounds: &Bounds, outcome: &mut PlayResult) -> anyhow::Result<()> {
         let ledger = self.writers.finish().await;
-        // Asked only now: a failover may have been under way while all looked well.
+        // Read the state again now: a failover may have been in progress while the cluster looked healthy.
         let mut after = self.stage.bed.wait_until_whole(PATIENCE).await?;
         let read = self.readers.finish().await;
         if let Some(prepared) = self.stage.prepared.take() {
@@ -361,7 +361,7 @@ impl<'a> RunningScenario<'a> {
             outcome.errors.push(format!("{error:#}"));
         }
         outcome.events = self.stage.bed.events_after(self.seen).await?;
-        // What it began with: `Moves` has counted on in its own.
+        // Use the state from the scenario's start; `Moves` steps advance a separate copy of the epoch.
         let before = ReplicaSet {
             primary: None,
             ..self.before
@@ -371,7 +371,7 @@ impl<'a> RunningScenario<'a> {
             read,
             before,
         };
-        // A primary that is about to be stopped serves until somebody can take over, which may be while all this is looked at.
+        // Repeat if the epoch changes: a failing primary serves until another can take over, maybe during this check.
         let wrong = loop {
             let wrong = verdict::check(self.stage.bed, &promises, &after).await?;
             let now = self.stage.bed.wait_until_whole(PATIENCE).await?;
@@ -415,7 +415,7 @@ fn moves(event: &Event) -> bool {
     event.kind.starts_with("failover.") && event.kind != "failover.restart_in_place"
 }
 
-/// Prints what does not hold, with what was decided and what clients were told.
+/// Prints the violations, with the coordinators' events and the clients' errors.
 pub fn tell_trouble(outcome: &PlayResult) {
     if outcome.is_good() {
         return;

@@ -8,14 +8,14 @@ use tokio::{task::JoinHandle, time::timeout};
 use super::KEYSPACE;
 use crate::cluster::{data, login::Login};
 
-/// Without an answer by then, the client knows nothing.
+/// Without a response within this time, the outcome is unknown to the client.
 const COMMIT_LIMIT: Duration = Duration::from_secs(20);
 
 const ER_XAER_NOTA: u16 = 1397;
 pub const TAIL_ROW: &str = "tail-cut-xa-prepare";
 
-/// Takes back the transaction of [`TAIL_ROW`], as its manager would. Among other faults its primary may stay, and then it rightly outlives
-/// its client and keeps its table locked.
+/// Rolls back the XA transaction of [`TAIL_ROW`], as its transaction manager would. With overlapping faults its primary
+/// may survive, and then the transaction correctly outlives its client and keeps its table locked.
 pub async fn end_tail(primary: &Login) -> anyhow::Result<()> {
     let mut session = primary.connect(None).await?;
     match timeout(COMMIT_LIMIT, session.query_drop("XA ROLLBACK 'tail'")).await? {
@@ -30,7 +30,7 @@ pub struct Prepared {
 }
 
 impl Prepared {
-    /// One that no server has heard of yet.
+    /// A transaction with a new random id, not yet sent to any server.
     pub fn random() -> Self {
         Self {
             id: rand::random(),
@@ -38,7 +38,7 @@ impl Prepared {
         }
     }
 
-    /// Prepares it by a client that leaves. After an error it may be prepared all the same.
+    /// Prepares the transaction from a client that then disconnects. It may be prepared even if this fails.
     pub async fn begin(&self, login: &Login) -> anyhow::Result<()> {
         let id = self.id;
         let preparing = async {
@@ -57,7 +57,7 @@ impl Prepared {
         timeout(COMMIT_LIMIT, preparing).await?
     }
 
-    /// Commits it at that server as a router with old routing does, and does not wait for it.
+    /// Commits the transaction at this server in the background, as a router with stale routing would.
     pub fn commit(&mut self, login: Login) {
         let statement = format!("XA COMMIT 'row{}'", self.id);
         self.committing = Some(tokio::spawn(async move {
@@ -72,7 +72,7 @@ impl Prepared {
         }));
     }
 
-    /// Who lacks what the client was promised. One that nobody has committed is taken back at the primary.
+    /// Reports tablets that lack an acknowledged commit. An unacknowledged transaction is rolled back at the primary.
     pub async fn end(
         self,
         tablets: &[(String, Login)],
@@ -85,7 +85,7 @@ impl Prepared {
         };
         if !is_promised {
             let mut session = primary.connect(None).await?;
-            // It is there no more if the commit took place although nobody heard of it.
+            // The rollback fails if the commit took effect without being acknowledged.
             drop(session.query_drop(format!("XA ROLLBACK 'row{id}'")).await);
             return Ok(Vec::new());
         }

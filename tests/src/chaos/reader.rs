@@ -12,23 +12,23 @@ use tokio::task::JoinSet;
 use super::KEYSPACE;
 use crate::cluster::login::Login;
 
-/// Rows that are read at once: the newest.
+/// How many of the newest rows each query reads.
 const ROWS: usize = 20;
-/// Between two looks.
+/// The pause between two reads.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A server that does not answer by then is connected to anew.
+/// A reader reconnects if its server does not answer within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Rows that somebody writes past all routers have numbers from here on.
+/// Rows that are written directly to a server, bypassing the routers, have ids from this value up.
 pub const STRANGERS: u64 = 1 << 60;
 
-/// Readers at work.
+/// The running readers.
 pub struct Readers {
     seen: Arc<Mutex<BTreeSet<u64>>>,
     tasks: JoinSet<()>,
 }
 
 impl Readers {
-    /// One for each server.
+    /// Starts one reader for each server.
     pub fn start(logins: Vec<Login>) -> Self {
         let mut readers = Self {
             seen: Arc::default(),
@@ -47,7 +47,7 @@ impl Readers {
         readers
     }
 
-    /// Everything that they have read of a server that was open.
+    /// Stops the readers, and returns the ids of all rows that they read from a writable server.
     pub async fn finish(mut self) -> BTreeSet<u64> {
         self.tasks.shutdown().await;
         std::mem::take(&mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner))
@@ -58,7 +58,7 @@ impl Readers {
 async fn read(login: &Login, seen: &Mutex<BTreeSet<u64>>) -> anyhow::Result<()> {
     let connecting = Conn::new(login.options(Some(KEYSPACE)));
     let mut session = tokio::time::timeout(ANSWER_TIMEOUT, connecting).await??;
-    // In the same statement, so that it is true of these rows.
+    // Read the read-only flags in the same statement, so that they apply to these rows.
     let query = format!(
         "SELECT id, @@GLOBAL.read_only OR @@GLOBAL.super_read_only FROM acknowledged_write ORDER BY id DESC LIMIT {ROWS}"
     );

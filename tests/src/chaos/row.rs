@@ -1,48 +1,48 @@
-//! The type that describes one fault scenario (a row of the fault matrix). `rows` lists the scenarios.
+//! The type that describes one scenario of the fault matrix. `rows` lists the scenarios.
 
 use super::{
     Set, rows,
     step::{ScenarioStep, Who},
 };
 
-/// Until the cluster is whole again after everything was healed.
+/// The default limit for the cluster to become healthy after all faults are repaired.
 const WHOLE_MS: u64 = 60_000;
-/// No gap: what writers see of each other on a busy machine.
+/// A write gap up to this long counts as no outage: it is normal on a busy machine.
 pub const UNNOTICED_MS: u64 = 200;
-/// More epochs than any row makes, where their number does not matter.
+/// More epochs than any scenario creates; the limit where their number does not matter.
 const EPOCHS_ANY: u64 = 99;
 
-/// What is done and what must hold. Times are milliseconds.
+/// A fault scenario: its steps and its expectations. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// As in the list of scenarios; a letter where one scenario has several.
+    /// The number in the list of scenarios, with a letter if the scenario has several variants.
     pub number: &'static str,
     pub name: &'static str,
-    /// What must hold, for people.
+    /// The expected outcome, in words.
     pub expected: &'static str,
     pub steps: &'static [ScenarioStep],
-    /// The host of the coordinator that leads when it begins.
+    /// The host whose coordinator is the leader when the scenario starts.
     pub leader: Who,
-    /// Each is the [`Step::Swept`] of a trial; one trial if there are none.
+    /// One trial runs for each value, as the duration of its [`Step::Swept`]. If empty, there is one trial.
     pub swept: &'static [u64],
     /// The fewest and the most new epochs.
     pub epochs: (u64, u64),
-    /// The longest time between two writes, from the first step until it is healed.
+    /// The longest allowed time between two writes, from the first step until the faults are repaired.
     pub gap_ms: Option<u64>,
     pub whole_ms: u64,
-    /// How often a soak draws it; 0: never.
+    /// The scenario's weight in a soak test's random choice; 0: never chosen.
     pub weight: u32,
-    /// The bed is of no use after it.
+    /// The test cluster cannot be reused after this scenario.
     pub spoils_bed: bool,
-    /// A soak plays nothing beside it.
+    /// A soak test runs no other scenario at the same time.
     pub alone: bool,
-    /// A soak plays it no second time.
+    /// A soak test runs this scenario at most once.
     pub once: bool,
-    /// In a row with a sharded keyspace on two replica sets: the set that its fault spares.
+    /// In a scenario with a sharded keyspace on two replica sets: the set that the fault does not hit.
     pub untouched: Option<Set>,
 }
 
-/// A row in which nothing may move and nobody may notice, unless it says otherwise.
+/// Creates a scenario. By default it allows no change of primary and no noticeable write gap.
 pub const fn row(
     number: &'static str,
     name: &'static str,
@@ -68,7 +68,7 @@ pub const fn row(
 }
 
 impl Row {
-    /// Another primary within so long.
+    /// Expects one change of primary, with a write gap of at most `gap_ms`.
     pub const fn moves(mut self, gap_ms: u64) -> Self {
         self.epochs = (1, 1);
         self.gap_ms = Some(gap_ms);
@@ -80,7 +80,7 @@ impl Row {
         self
     }
 
-    /// Whoever serves afterwards.
+    /// Allows any number of primary changes.
     pub const fn any_epochs(mut self) -> Self {
         self.epochs = (0, EPOCHS_ANY);
         self
@@ -91,7 +91,7 @@ impl Row {
         self
     }
 
-    /// Writes stop until somebody helps.
+    /// Allows any write gap, for faults that stop writes until they are repaired.
     pub const fn any_gap(mut self) -> Self {
         self.gap_ms = None;
         self
@@ -137,7 +137,7 @@ impl Row {
         self.untouched.is_some()
     }
 
-    /// Whether it is asked for by this number, with or without its letter, or by its name.
+    /// Whether `word` is this scenario's name or its number, with or without the letter.
     pub fn is_called(&self, word: &str) -> bool {
         let letter = |rest: &str| rest.chars().all(|it| it.is_ascii_lowercase());
         let by_number = self.number.strip_prefix(word).is_some_and(letter);
@@ -145,7 +145,7 @@ impl Row {
     }
 }
 
-/// All rows that are played, in order.
+/// All runnable scenarios, in order.
 pub fn all() -> Vec<&'static Row> {
     let mut all: Vec<_> = rows::ALL.iter().copied().flatten().collect();
     let number = |row: &&Row| {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_scenario_is_played_or_out_and_says_what_it_is() {
+    fn every_scenario_number_is_either_runnable_or_listed_as_excluded() {
         let all = all();
         let numbers: Vec<_> = all.iter().map(|row| row.number).collect();
         let distinct: std::collections::BTreeSet<_> = numbers.iter().collect();
@@ -184,14 +184,14 @@ mod tests {
         }
     }
 
-    /// A bed keeps its second replica set, which would slow down the rows after it.
+    /// A test cluster keeps its second replica set, which would slow down later scenarios.
     #[test]
-    fn sharded_rows_come_last() {
+    fn sharded_scenarios_come_last() {
         assert!(all().iter().map(|row| row.is_sharded()).is_sorted());
     }
 
     #[test]
-    fn rows_are_called_by_number_and_name() {
+    fn scenarios_are_selected_by_number_or_name() {
         let some = row("4b", "host-frozen", "", &[]);
         for (word, called) in [
             ("4", true),

@@ -13,10 +13,10 @@ mod networks;
 mod replication;
 mod sharded;
 
-/// Scenarios are numbered up to here; what follows them is the soak.
+/// The highest scenario number. The entries after it in the list are covered by the soak test.
 pub const SCENARIOS: u32 = 85;
 
-/// Everything that is played.
+/// All runnable scenarios.
 pub const ALL: &[&[Row]] = &[
     crashes::ROWS,
     networks::ROWS,
@@ -29,7 +29,7 @@ pub const ALL: &[&[Row]] = &[
     sharded::ROWS,
 ];
 
-/// Scenarios that are not played, and why.
+/// Scenarios that cannot be run here, and why.
 pub const OUT: &[(&str, &str)] = &[
     (
         "18",
@@ -63,5 +63,5 @@ pub const OUT: &[(&str, &str)] = &[
     ),
 ];
 
-/// Rows that are known to fail, and why. They are played and counted, and do not make a run fail.
+/// Scenarios that are known to fail, and why. They are run and counted, but do not fail the run.
 pub const KNOWN: &[(&str, &str)] = &[];

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::cluster::view::ReplicaSet;
 
-/// Adds the second replica set and the keyspace to a bed, unless it has them.
+/// Adds the second replica set and the sharded keyspace to the test cluster, unless it has them.
 pub async fn prepare(bed: &mut Bed) -> anyhow::Result<()> {
     if !bed.has_second_set() {
         bed.add_second_set().await?;
@@ -28,11 +28,11 @@ pub async fn prepare(bed: &mut Bed) -> anyhow::Result<()> {
 /// The writers of one trial.
 pub struct Workload {
     writers: Writers,
-    /// The second replica set when they began.
+    /// The state of the second replica set when the writers started.
     before: ReplicaSet,
 }
 
-/// What came of them.
+/// The results of the sharded writers.
 pub struct Verdict {
     pub acknowledged: usize,
     pub unknown: usize,
@@ -41,7 +41,7 @@ pub struct Verdict {
     /// The longest time between two single-shard writes to the untouched replica set.
     pub untouched_gap: Duration,
     pub wrong: Vec<String>,
-    /// What clients were told.
+    /// The error messages that clients got.
     pub errors: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl Workload {
         second.serving && second.epoch > self.before.epoch && second.primary != self.before.primary
     }
 
-    /// Stops the writers on a healed bed and compares their answers with the rows. No fault was aimed at `untouched`.
+    /// Stops the writers after the repair, and compares their responses with the rows. No fault targeted `untouched`.
     pub async fn judge(self, bed: &Bed, untouched: Option<Set>) -> anyhow::Result<Verdict> {
         self.go_on(PATIENCE).await?;
         let history = self.writers.finish().await?;
@@ -83,7 +83,7 @@ impl Workload {
                 ));
             }
         }
-        // The epochs of the first set are bounded by the row.
+        // The scenario's own bounds already limit the epochs of the first set.
         if untouched == Some(Set::Second) && bed.show(Set::Second).await?.epoch != self.before.epoch
         {
             wrong.push("the untouched second set has a new epoch".to_owned());

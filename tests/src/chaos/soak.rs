@@ -30,20 +30,20 @@ use super::{
     step::{ScenarioStep, Who},
 };
 
-/// Rows of a phase. Two that overlap are common, three hurt.
+/// The range for the number of scenarios in a phase. Two overlapping ones are common; three are severe.
 const ROWS: (u64, u64) = (1, 3);
-/// Between the beginnings of two rows of a phase: within what a failover takes, or after it.
+/// The delay between the starts of two scenarios in a phase, so that one may start during or after a failover.
 const APART_MS: (u64, u64) = (0, 4_000);
-/// Where a row waits for something to be seen, a soak waits so long instead.
+/// A soak test replaces each expectation step of a scenario by a random pause in this range.
 const LOOK_MS: (u64, u64) = (0, 2_500);
-/// From the last step until it is healed.
+/// The delay from the last step until the faults are repaired.
 const UNHEALED_MS: (u64, u64) = (0, 6_000);
-/// A pause of a row is cut to this, so that a soak sees many of them.
+/// A scenario's pauses are capped at this, so that a soak test gets through many scenarios.
 const PAUSE_MS_MAX: u64 = 12_000;
-/// Between two base copies, so that faults hit some.
+/// The interval between base backups, short enough that faults hit some of them.
 const BACKUP_PERIOD: &str = "10m";
 
-/// A step and when it comes, from the beginning of its phase.
+/// A step, and its time from the start of its phase.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Timed {
     pub at_ms: u64,
@@ -51,16 +51,16 @@ pub struct Timed {
     pub step: ScenarioStep,
 }
 
-/// What is done between two healings.
+/// The steps that run between two repairs of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Phase {
     pub leader: Who,
     pub steps: Vec<Timed>,
-    /// When it is healed.
+    /// When the faults are repaired.
     pub end_ms: u64,
 }
 
-/// What came of a soak.
+/// The result of a soak test.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SoakResult {
     pub seed: u64,
@@ -74,7 +74,7 @@ pub struct SoakResult {
     pub wrong: Vec<String>,
 }
 
-/// Phases without end. Rows that need the sharded keyspace are drawn only if there is one.
+/// An endless sequence of phases. Scenarios that need the sharded keyspace are chosen only if there is one.
 pub fn plan(seed: u64, is_sharded: bool) -> impl Iterator<Item = Phase> {
     let mut random = Random::new(seed);
     let mut deck: Vec<_> = row::all()
@@ -90,7 +90,7 @@ pub fn plan(seed: u64, is_sharded: bool) -> impl Iterator<Item = Phase> {
     })
 }
 
-/// What is known to fail would end every soak.
+/// Whether a soak test may choose this scenario. Known failures are excluded, since they would end every soak.
 fn is_drawn(row: &Row) -> bool {
     row.weight > 0 && KNOWN.iter().all(|(number, _)| *number != row.number)
 }
@@ -134,7 +134,7 @@ fn rows_of_a_phase(random: &mut Random, deck: &[&'static Row]) -> Vec<&'static R
     rows
 }
 
-/// Plays phases for so long, or until something is wrong. It restores after each `restore_minutes` and at its end; with 0 it has no store.
+/// Runs phases for `minutes`, or until a check fails. Restores every `restore_minutes` and at the end (0: no backups).
 pub async fn run(
     bed: &mut Bed,
     (minutes, restore_minutes): (u64, u64),
@@ -172,7 +172,7 @@ pub async fn run(
         line.gap_ms = line.gap_ms.max(outcome.gap.as_millis());
         line.whole_ms = line.whole_ms.max(outcome.whole.as_millis());
         line.wrong.extend(outcome.wrong);
-        // Each phase since the last restore is as likely to be the chosen one, and only one ledger is kept.
+        // Reservoir sampling: each phase since the last restore is equally likely to be chosen, with one ledger kept.
         phases += 1;
         if random.between(1, phases) == 1 {
             moment = Moment::of(&outcome.ledger, random.between(0, 1_000) as u32);
@@ -194,7 +194,7 @@ pub async fn run(
     Ok(line.wrong.is_empty())
 }
 
-/// When something happened, from the beginning of the soak.
+/// Formats the time since the start of the soak test.
 pub fn stamp(began: Instant) -> String {
     format!("{:9.3} s", began.elapsed().as_secs_f64())
 }
@@ -211,7 +211,7 @@ fn tell(number: usize, outcome: &PlayResult, began: Instant) {
     play::tell_trouble(outcome);
 }
 
-/// The last words of a run.
+/// The summary line that is printed at the end of a run.
 pub fn summary(line: &SoakResult) -> String {
     let verdict = match line.wrong[..] {
         [] => "nothing acknowledged was lost",
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sharded_soak_draws_sharded_rows() {
+    fn only_a_sharded_soak_chooses_sharded_scenarios() {
         for is_sharded in [false, true] {
             let phases = plan(7, is_sharded).take(1_000);
             let steps: Vec<Timed> = phases.flat_map(|phase| phase.steps).collect();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_plans_the_same_again_and_each_row_comes() {
+    fn the_same_seed_gives_the_same_plan_and_every_scenario_is_chosen() {
         let phases: Vec<_> = plan(7, false).take(500).collect();
         assert_eq!(phases, plan(7, false).take(500).collect::<Vec<_>>());
         assert_ne!(phases, plan(8, false).take(500).collect::<Vec<_>>());

@@ -24,20 +24,20 @@ use crate::bed::{
     shell::run_with,
 };
 
-/// A statement of ours at a mysqld that may be hanging.
+/// The timeout of the test's own statements, since a mysqld may be hanging.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// A machine's own number, which changes with each start of it.
+/// The kernel's boot id, which changes at every reboot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// Between two tries of a switchover that is refused.
+/// The pause before a refused switchover is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
-/// It ends by itself: what the bed has to do meanwhile, with other rows of a soak, gets its share of the processors too.
+/// A busy loop that ends by itself, so that the test cluster's other work, as in a soak, also gets CPU time.
 const BUSY: &str = "while (( SECONDS < 30 )); do :; done";
-/// What waits for an acknowledgement and changes nothing that others look at.
+/// A write that waits for an acknowledgement, in a table that no check reads.
 const COMMIT: &str = "INSERT INTO commerce.waiting () VALUES ()";
-/// A session that is refused comes again after so long.
+/// The pause before a refused session reconnects.
 const SESSION_PAUSE: Duration = Duration::from_millis(20);
 
-/// A bed on which a row is played.
+/// The test cluster, with the state of the scenario that is running on it.
 pub struct Stage<'a> {
     pub bed: &'a mut Bed,
     /// The host that was primary.
@@ -63,7 +63,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Which hosts are meant.
+    /// The hosts that `who` refers to.
     pub async fn hosts(&self, who: Who) -> anyhow::Result<Vec<usize>> {
         let next = |steps| (self.primary + steps) % HOSTS;
         Ok(match who {
@@ -80,7 +80,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// The only one that is meant.
+    /// The single host that `who` refers to; an error if there are several.
     pub async fn host(&self, who: Who) -> anyhow::Result<usize> {
         match self.hosts(who).await?[..] {
             [host] => Ok(host),
@@ -88,7 +88,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Does a step that is no expectation.
+    /// Executes a step that is an action, not an expectation.
     pub async fn inject(&mut self, step: ScenarioStep) -> anyhow::Result<()> {
         match step {
             ScenarioStep::Cut(from, to) => return self.pairs(from, to, network::cut).await,
@@ -174,7 +174,7 @@ impl<'a> Stage<'a> {
         let host = &mut self.bed.hosts[number];
         if matches!(step, ScenarioStep::Fill(_) | ScenarioStep::Freeze(_)) {
             let disk = host.disk()?;
-            // Whoever writes there would hang, or nobody would.
+            // On a frozen disk this step would hang, and on a broken one it would have no effect.
             ensure!(
                 !disk.is_frozen() && !disk.is_broken(),
                 "its disk is no more"
@@ -233,7 +233,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// The host ends between two moments, and starts again as another boot of it.
+    /// Simulates a power loss: the host stops instantly, and restarts with a new boot id.
     fn lose_power(&mut self, number: usize) -> anyhow::Result<()> {
         let host = &mut self.bed.hosts[number];
         host.signal(EVERYTHING, Signal::SIGKILL)?;
@@ -248,7 +248,7 @@ impl<'a> Stage<'a> {
         self.bed.hosts[number].start()
     }
 
-    /// A session at a host's mysqld in which these statements were carried out.
+    /// Opens a session on a host's mysqld, runs these statements, and returns the session.
     pub async fn sql(&self, host: usize, statements: &[&str]) -> anyhow::Result<Conn> {
         session_after(self.bed.files.admin(host), statements).await
     }
@@ -261,7 +261,7 @@ impl<'a> Stage<'a> {
 
     fn load(&mut self, host: usize, load: Load) -> anyhow::Result<()> {
         match load {
-            // Whoever gets one keeps it until it is cut.
+            // A client that gets a connection holds it until it is cut.
             Load::Sessions(count) => self.sessions(host, count, "DO SLEEP(60)"),
             Load::Commits(count) => self.sessions(host, count, COMMIT),
             Load::Processors(count) => {
@@ -275,7 +275,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// So many that come again when they have ended.
+    /// Starts `count` sessions that each run `statement`, and reconnect whenever they end.
     fn sessions(&mut self, host: usize, count: usize, statement: &'static str) {
         let login = self.bed.files.mysqld(host);
         for _ in 0..count {
@@ -291,7 +291,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Everything that is not the hosts' own ends; the rest is what [`Bed::heal`] does.
+    /// Ends the scenario's own tasks, sessions and processes. [`Bed::heal`] repairs the rest.
     pub async fn clear(&mut self) -> anyhow::Result<()> {
         self.tasks.shutdown().await;
         self.held.clear();
@@ -321,7 +321,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Whether the last switchover did not take place.
+    /// Checks that the last switchover did not take place.
     pub fn refusal(&self) -> anyhow::Result<()> {
         let outcome = self.switchover.as_ref().context("a switchover")?;
         ensure!(outcome.is_err(), "the switchover took place: {outcome:?}");
@@ -341,7 +341,7 @@ async fn session_after(options: Opts, statements: &[&str]) -> anyhow::Result<Con
     Ok(session)
 }
 
-/// So long after now.
+/// The instant `time_ms` from now.
 pub fn in_ms(time_ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(time_ms)
 }

@@ -4,128 +4,128 @@ use nix::sys::signal::Signal;
 
 use super::host::Program;
 
-/// Which hosts; who is meant is settled when the row begins, unless it says otherwise.
+/// Selects hosts by role. Roles are fixed when the scenario starts, unless the variant says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Whose tablet was primary.
+    /// The host of the original primary.
     Primary,
-    /// The next one in line: an acker.
+    /// The host after the primary's; its tablet is an acker.
     First,
     /// The other acker.
     Second,
     Replicas,
-    /// Whose tablet is primary now, or is about to be.
+    /// The host of the current or incoming primary.
     Present,
-    /// Whose coordinator leads now.
+    /// The host of the current coordinator leader.
     Leader,
-    /// Whose tablet was told last to give a backup.
+    /// The host most recently chosen as the donor of a backup.
     Donor,
-    /// All three.
+    /// All three hosts of the first replica set.
     All,
-    /// The application's, with a router alone.
+    /// The application's host, which runs only a router.
     Front,
-    /// Whose tablet is primary of the second replica set now.
+    /// The host of the second replica set's current primary.
     SecondSetPrimary,
 }
 
-/// What the machine has too much of.
+/// A kind of overload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// So many sessions at the host's mysqld, more than it takes.
+    /// This many sessions at the host's mysqld, more than it accepts.
     Sessions(usize),
-    /// So many sessions that write for ever, more than it takes.
+    /// This many sessions that write continuously, more than mysqld can handle.
     Commits(usize),
-    /// So many busy processes.
+    /// This many CPU-bound processes.
     Processors(usize),
 }
 
-/// One thing that is done or seen. Times are milliseconds.
+/// One action or expectation of a scenario. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ScenarioStep {
     Signal(Who, &'static [Program], Signal),
-    /// What its service manager would start, and nothing else is healed.
+    /// Starts the host's stopped programs, as a service manager would, and repairs nothing else.
     Start(Who),
-    /// Hears nobody and is not heard; packets vanish.
+    /// Drops all packets to and from the host.
     Isolate(Who),
-    /// What the first send no longer reaches the others.
+    /// Drops packets from the first hosts to the second.
     Cut(Who, Who),
-    /// The same for what is said to coordinators and by them, and nothing else.
+    /// Like `Cut`, but only for connections to coordinators.
     CutControl(Who, Who),
-    /// The same for what is said to mysqlds and by them, and nothing else.
+    /// Like `Cut`, but only for connections to mysqlds.
     CutData(Who, Who),
-    /// What the first say to the mysqlds of the others does not arrive; what these say does, and is known to.
+    /// Drops data from the first hosts to the mysqlds of the second. The other direction and TCP ACKs still work.
     CutAcknowledgements(Who, Who),
-    /// They receive no more than so many kbit/s.
+    /// Limits the hosts' incoming traffic to this many kbit/s.
     SlowDown(Who, u32),
-    /// So many of a hundred packets are lost.
+    /// Drops this percentage of packets.
     Lose(u64),
     HealNetwork,
-    /// Isolated for so long, then not for so long, so many times.
+    /// Isolates and reconnects the host, each for the given time, the given number of times.
     Flap(Who, u64, u32),
     Freeze(Who),
     Thaw(Who),
     Fill(Who),
     TurnReadOnly(Who),
-    /// Whatever is written to it or read of it fails.
+    /// Makes all reads and writes on the host's disk fail.
     Break(Who),
-    /// The disk of its coordinator.
+    /// Freezes the disk of the host's coordinator.
     FreezeCoordinator(Who),
     FillCoordinator(Who),
-    /// What was not synced is gone, and so is everything that ran on the host; it starts again with another boot id.
+    /// Kills the host's processes and discards unsynced data. The host restarts with a new boot id.
     LosePower(Who),
-    /// At its mysqld, by an account that may everything.
+    /// Runs statements on the host's mysqld, with a fully privileged account.
     Sql(Who, &'static [&'static str]),
-    /// The same, and nobody waits for it.
+    /// Like `Sql`, without waiting for the result.
     Begin(Who, &'static [&'static str]),
-    /// One by the root user of the host, and nobody waits for it.
+    /// Starts one statement as the host's root user, without waiting for the result.
     BeginAsRoot(Who, &'static str),
-    /// At its mysqld, in a session that stays.
+    /// Runs statements on the host's mysqld, and keeps the session open.
     Hold(Who, &'static [&'static str]),
-    /// The same with the account of applications.
+    /// Like `Hold`, with the applications' account.
     HoldAsClient(Who, &'static [&'static str]),
     Load(Who, Load),
-    /// A client prepares a transaction, and leaves.
+    /// A client prepares an XA transaction and disconnects.
     Prepare(Who),
-    /// Another one commits it, and nobody waits for that.
+    /// Another client commits the prepared transaction; the step does not wait for the result.
     CommitPrepared(Who),
     /// A schema change that must be refused.
     RefuseSchema(&'static str),
     Switchover(Who),
-    /// The same as soon as it is not refused, because the candidate lags or has just come back.
+    /// Like `Switchover`, but retries while it is refused because the candidate lags or has just come back.
     SwitchoverWhenFit(Who),
-    /// Returns at once.
+    /// Starts a switchover without waiting for it.
     BeginSwitchover(Who),
-    /// Adds a store and asks for a backup, and nobody waits for it.
+    /// Adds a store and starts a backup, without waiting for it.
     BeginBackup,
 
-    /// These so many times.
+    /// Repeats these steps this many times.
     Repeat(u32, &'static [ScenarioStep]),
     Pause(u64),
-    /// A time that differs from trial to trial.
+    /// A pause whose length differs from trial to trial.
     Swept,
 
-    /// Another one serves in a later epoch, and writes go on.
+    /// Expects another tablet to serve as primary in a later epoch, and writes to resume.
     Moves,
-    /// The same in the second replica set.
+    /// Like `Moves`, for the second replica set.
     SecondSetMoves,
-    /// Writes go on, whoever serves.
+    /// Expects writes to continue, on any primary.
     Writes,
-    /// Nothing is acknowledged for so long.
+    /// Expects no write to be acknowledged for this long.
     NoWrites(u64),
-    /// The replica set says that it waits, in such words.
+    /// Expects the replica set to be blocked, with a reason that contains this text.
     Blocked(&'static str),
-    /// The last switchover was refused or taken back.
+    /// Expects that the last switchover was refused or rolled back.
     Refused,
-    /// Something with this kind was decided.
+    /// Expects an event of this kind.
     Told(&'static str),
-    /// The backup has passed its test restore, and there is no second one.
+    /// Expects exactly one backup, which has passed its test restore.
     BackedUp,
-    /// All tablets are as they should be, within so long.
+    /// Expects all tablets to be healthy within this time.
     Repaired(u64),
 }
 
 impl ScenarioStep {
-    /// Whether it is only looked at.
+    /// Whether this step only checks something, instead of acting.
     pub fn is_expectation(self) -> bool {
         matches!(
             self,
@@ -141,7 +141,7 @@ impl ScenarioStep {
         )
     }
 
-    /// To whom it is done, where that is all there is to know.
+    /// The target of a step that acts on each selected host independently.
     pub fn target(self) -> Option<Who> {
         match self {
             Self::Signal(who, ..)

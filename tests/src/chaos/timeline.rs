@@ -5,10 +5,10 @@ use std::time::SystemTime;
 use chrono::{DateTime, Utc};
 use serde::Deserialize;
 
-/// From the opening of the new primary until a client had its next answer.
+/// The phase from the opening of the new primary until a client gets its next response.
 const ROUTE: &str = "route";
 
-/// What `vtctl why` says.
+/// The output of `vtctl why`.
 #[derive(Debug, Deserialize)]
 pub struct Why {
     change: Option<Change>,
@@ -21,7 +21,7 @@ struct Change {
     decided: Vec<TimelineStep>,
 }
 
-/// A part of it, or of the gap that clients saw.
+/// One phase of a change of primary, or of the write gap that clients saw.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Phase {
     pub name: String,
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn phases_end_with_the_next_answer() {
+    fn the_last_phase_ends_with_the_clients_next_response() {
         let why: Why = serde_json::from_value(json!({
             "change": {
                 "phases": [{"name": "promise", "ms": 30}, {"name": "open", "ms": 40}],

@@ -15,28 +15,28 @@ use super::{
 };
 use crate::cluster::{data, view::ReplicaSet, writer::Writers};
 
-/// Writers, all through the router of the application's host.
+/// The number of writers, which all use the router on the application's host.
 const WRITERS: usize = 8;
-/// Writes that must be seen before something happens, and after it.
+/// The number of writes that must succeed before the fault, and again after it.
 const WRITES_BETWEEN: usize = 100;
-/// For how long something that must not disturb anybody is watched.
+/// How long writes are observed after a fault that must not disturb clients.
 const UNDISTURBED: Duration = Duration::from_secs(3);
-/// Longer than any failover that works takes on a busy machine: then the trial is healed and told as one in which nothing came.
+/// The failover timeout, ample even on a busy machine. After it, the fault is repaired and writes count as not resumed.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(15);
 
-/// What came of a trial in which nothing was lost.
+/// The result of a trial in which no write was lost.
 #[derive(Clone, Debug)]
 pub struct TrialResult {
-    /// The longest time between two successful writes; None if writes went on only after it was healed.
+    /// The longest time between two successful writes; `None` if writes resumed only after the repair.
     pub gap: Option<Duration>,
-    /// Where it went; nothing where no other primary was asked for.
+    /// The phases of the gap; empty if the fault needs no change of primary.
     pub phases: Vec<Phase>,
-    /// From the fault until the cluster was whole, where it heals itself; else from the healing on.
+    /// The time until the cluster was healthy: from the fault if it recovers by itself, otherwise from the repair.
     pub whole: Duration,
     pub acknowledged: usize,
     pub unknown: usize,
     pub refused: u64,
-    /// What the coordinators decided meanwhile.
+    /// The coordinators' events during the trial.
     pub events: Vec<Event>,
     pub errors: Vec<String>,
 }
@@ -58,7 +58,7 @@ impl fmt::Display for TrialResult {
     }
 }
 
-/// Lets it happen once, to a cluster that is whole. An error if something is lost or does not come back.
+/// Injects the fault once into a healthy cluster. Fails if a write is lost or the cluster does not recover.
 pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
     let before = bed.wait_until_whole(PATIENCE).await?;
     let host = primary(&before)?;

@@ -14,19 +14,19 @@ use crate::cluster::{
     writer::{self, Ledger},
 };
 
-/// Numbers that a sentence names.
+/// How many ids a violation message lists.
 const SHOWN: usize = 5;
 
-/// What clients were promised.
+/// The writes and reads that clients saw, which the tablets must still reflect.
 pub struct Promises {
     pub ledger: Ledger,
-    /// Rows that somebody has read.
+    /// The ids of the rows that a client has read.
     pub read: BTreeSet<u64>,
-    /// The replica set when they began.
+    /// The state of the replica set when the clients started.
     pub before: ReplicaSet,
 }
 
-/// What is wrong, in one sentence each. An error if it cannot be found out.
+/// Returns one sentence for each violation, or an error if the checks cannot be run.
 pub async fn check(
     bed: &Bed,
     promises: &Promises,
@@ -58,7 +58,7 @@ pub async fn check(
     Ok(wrong)
 }
 
-/// What is wrong with the rows of a tablet.
+/// Compares a tablet's rows with what clients saw, and returns the violations.
 fn compare(promises: &Promises, rows: &BTreeSet<u64>) -> Vec<String> {
     let ledger = &promises.ledger;
     let mut wrong = Vec::new();

@@ -14,12 +14,12 @@ use super::{
     writer::{self, Ledger},
 };
 
-/// Between two looks at tablets that are not equal yet.
+/// The polling interval while the tablets still differ.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A mysqld that takes no connection by then is asked again.
+/// The connect timeout, after which the mysqld is tried again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `vtctl lost list`.
+/// The output of `vtctl lost list`.
 #[derive(Debug, Deserialize)]
 struct Lost {
     kept: Vec<KeptLost>,
@@ -31,19 +31,19 @@ struct KeptLost {
     transactions: u64,
 }
 
-/// What one tablet holds.
+/// A summary of one tablet's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holding {
     pub executed: GtidSet,
     pub rows: u64,
-    /// Of all ids and payloads together.
+    /// A checksum over all ids and payloads.
     pub checksum: u64,
-    /// Each table of the schema, with what the server counts of it.
+    /// Each table of the schema, with its CHECKSUM TABLE result.
     pub tables: Vec<(String, Option<u64>)>,
     pub is_open: bool,
 }
 
-/// Reads what a tablet holds in the schema of `keyspace`.
+/// Reads a summary of a tablet's data in the schema of `keyspace`.
 pub async fn holding(login: &Login, keyspace: &str) -> anyhow::Result<Holding> {
     let mut conn = connect(login, Some(keyspace)).await?;
     let query = "SELECT COUNT(*), CAST(COALESCE(BIT_XOR(CRC32(CONCAT(id, payload))), 0) AS UNSIGNED), \
@@ -71,7 +71,7 @@ async fn connect(login: &Login, database: Option<&str>) -> anyhow::Result<Conn> 
     Ok(conn.context("wait for a connection")??)
 }
 
-/// Waits until all tablets hold the same, then finds every acknowledged write on each and exactly one that is open.
+/// Waits until all tablets have equal data, then checks that each has every acknowledged write and exactly one is open.
 pub async fn check(cluster: &LocalCluster, keyspace: &str, ledger: &Ledger) -> anyhow::Result<()> {
     ensure!(
         !ledger.acknowledged.is_empty(),
@@ -91,8 +91,8 @@ pub async fn check(cluster: &LocalCluster, keyspace: &str, ledger: &Ledger) -> a
     check_lost(&listed, &holding(any, keyspace).await?.executed)
 }
 
-/// What returning primaries gave up is exactly what is nowhere any more: none of it was executed, and it follows without a gap on what
-/// was kept of the same server, or no row of which was.
+/// Checks the lost transactions that former primaries list: none of them was executed, and together with the executed
+/// ones of the same server they form a range without gaps, starting at 1.
 fn check_lost(listed: &str, executed: &GtidSet) -> anyhow::Result<()> {
     let listed: Lost = serde_json::from_str(listed)?;
     for kept in &listed.kept {
@@ -120,7 +120,7 @@ fn check_lost(listed: &str, executed: &GtidSet) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same, of tablets that are known by their logins.
+/// Like [`check`], for tablets that are given by their logins.
 pub async fn check_tablets(
     logins: &[(String, Login)],
     keyspace: &str,
@@ -143,7 +143,7 @@ pub async fn check_tablets(
     Ok(())
 }
 
-/// Waits until all tablets hold the same, for as long as those that lack something come nearer.
+/// Waits until all tablets have the same data. The deadline is extended while lagging tablets make progress.
 pub async fn wait_until_equal(
     logins: &[(String, Login)],
     keyspace: &str,
@@ -151,7 +151,7 @@ pub async fn wait_until_equal(
     let (mut deadline, mut least) = (Instant::now() + PATIENCE, u64::MAX);
     loop {
         let state = match executed_by_all(logins).await {
-            // Reading all rows costs those that still apply.
+            // Read the rows only once the GTID sets match, because a full read slows tablets that are still applying.
             Ok(sets) if missing(&sets) == 0 => holdings(logins, keyspace).await,
             Ok(sets) => {
                 let missing = missing(&sets);
@@ -214,7 +214,7 @@ async fn executed_by_all(logins: &[(String, Login)]) -> anyhow::Result<Vec<GtidS
     Ok(sets)
 }
 
-/// How many transactions are missing, of all that somebody has.
+/// The total number of transactions that tablets lack, compared with the union of all sets.
 fn missing(sets: &[GtidSet]) -> u64 {
     let empty = GtidSet::new();
     let all = sets.iter().fold(empty, |all, set| all.union(set));
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_is_counted() {
+    fn missing_transactions_are_summed_over_all_tablets() {
         let set = |parts: &str| -> GtidSet {
             let uuid = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
             format!("{uuid}:{parts}").parse().unwrap()

@@ -32,9 +32,8 @@ use super::{
 };
 use crate::bed::{disk::Disk, shell::run_with};
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// `local up` makes three data directories and waits for a whole replica set.
+/// The timeout of `local up`, which initializes three data directories and waits for a healthy replica set.
 const UP_TIMEOUT: Duration = Duration::from_secs(240);
 /// The servers are not in UTC, and have daylight saving time. As a POSIX rule it needs no time zone files.
 const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
@@ -45,9 +44,9 @@ const LOG_LINES: usize = 25;
 pub const REPLICA_SET: &str = "main";
 pub const SECOND_SET: &str = "second";
 pub const TABLETS: usize = 3;
-/// The number in the first tablet's alias; the others count on from it.
+/// The number in the first tablet's alias; the other tablets are numbered consecutively.
 const FIRST_TABLET: usize = 100;
-/// A filesystem of a tablet: room for a server without data and for some binary logs.
+/// The size of a tablet's filesystem: enough for an empty server and some binary logs.
 const DISK_BYTES: u64 = 800 * 1024 * 1024;
 
 /// The tablets of a cluster. It always has three coordinators.
@@ -63,16 +62,16 @@ pub enum Shape {
 pub struct LocalCluster {
     directory: PathBuf,
     vtctl: PathBuf,
-    /// The filesystem of each tablet by its alias, where it has one of its own.
+    /// The filesystems of the tablets that have their own, by alias.
     disks: BTreeMap<String, Disk>,
-    /// Whether it goes on running when this is dropped.
+    /// Whether the cluster keeps running when this handle is dropped.
     is_kept: bool,
-    /// Clusters take turns: two at once would take each other's processor time.
+    /// A lock that allows one test cluster at a time, because two would compete for CPU time.
     _turn: File,
 }
 
 impl LocalCluster {
-    /// Returns when each primary serves and all replicas follow it.
+    /// Starts a cluster, and returns once each primary serves and all replicas replicate from it.
     pub async fn up(shape: Shape) -> anyhow::Result<Self> {
         let cluster = Self::stopped().await?;
         cluster.start_new(shape).await?;
@@ -81,7 +80,7 @@ impl LocalCluster {
 
     /// A new directory, in which the caller starts the cluster.
     pub async fn stopped() -> anyhow::Result<Self> {
-        // Short, for the sake of unix sockets.
+        // The path is short, because Unix socket paths have a length limit.
         let cluster = Self::at(TempDir::with_prefix("vt-")?.keep()).await?;
         cluster.end_when_this_process_does()?;
         Ok(cluster)
@@ -92,7 +91,7 @@ impl LocalCluster {
         Self::up_on_disks_of(DISK_BYTES).await
     }
 
-    /// The same with filesystems of this size. They take only the room that is written.
+    /// Like `up_on_disks`, with filesystems of this size. Their images are sparse files.
     pub async fn up_on_disks_of(bytes: u64) -> anyhow::Result<Self> {
         let mut cluster = Self::up(Shape::OneSet).await?;
         cluster.vtctl_within(&["local", "down"], UP_TIMEOUT).await?;
@@ -103,7 +102,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Whatever is in this directory, once no other test has a cluster.
+    /// A handle for the cluster in this directory. Waits until no other test has a cluster.
     pub(super) async fn at(directory: PathBuf) -> anyhow::Result<Self> {
         let bin_dir = bin_dir()?;
         let vtctl = bin_dir.join("vtctl");
@@ -142,7 +141,7 @@ impl LocalCluster {
         self.explained(up.map(drop)).await
     }
 
-    /// Gives a tablet or a coordinator that does not run a filesystem of its own.
+    /// Moves a stopped tablet or coordinator to a filesystem of its own.
     pub fn move_to_disk(&mut self, name: &str, bytes: u64) -> anyhow::Result<()> {
         let image = self.dir().join(format!("{name}.image"));
         let place = self.dir().join("data").join(name);
@@ -164,29 +163,29 @@ impl LocalCluster {
         disk.with_context(|| format!("{alias} has no filesystem of its own"))
     }
 
-    /// All such filesystems.
+    /// All filesystems that tablets or coordinators have of their own.
     pub fn disks(&mut self) -> impl Iterator<Item = &mut Disk> {
         self.disks.values_mut()
     }
 
-    /// Starts again whatever does not run, and waits until all is whole.
+    /// Restarts all stopped processes, and waits until the cluster is healthy.
     pub async fn heal(&self) -> anyhow::Result<Overview> {
         self.vtctl_within(&["local", "up"], UP_TIMEOUT).await?;
         self.wait("a whole cluster", |overview| overview.is_whole())
             .await
     }
 
-    /// Starts one agent alone, as its service manager would; what else does not run stays down.
+    /// Starts only this agent, as its service manager would; other stopped processes stay down.
     pub fn start_agent(&self, name: &str) -> anyhow::Result<()> {
         self.start("vt-agent", name)
     }
 
-    /// The same for any program of the cluster.
+    /// Starts one program of the cluster.
     pub fn start(&self, program: &str, name: &str) -> anyhow::Result<()> {
         self.start_by(Command::new(self.vtctl.with_file_name(program)), name)
     }
 
-    /// The same by a command that becomes the program, and passes its last arguments on to it.
+    /// Starts a program through `command`, which must exec it and pass on the trailing arguments.
     pub fn start_by(&self, mut command: Command, name: &str) -> anyhow::Result<()> {
         let log = self.dir().join(format!("log/{name}.log"));
         let output = File::options().append(true).open(&log)?;
@@ -200,7 +199,7 @@ impl LocalCluster {
             .spawn()
             .with_context(|| format!("start {name}"))?;
         let pid = child.id().context("it ended at once")?;
-        // The runtime waits for children that nobody holds, so that a killed one does not stay a zombie.
+        // Tokio reaps dropped children, so a killed process does not remain a zombie.
         drop(child);
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let fields = stat.rsplit_once(") ").map(|(_, fields)| fields);
@@ -208,7 +207,7 @@ impl LocalCluster {
         let start_ticks = fields.and_then(|fields| fields.split(' ').nth(19));
         let start_ticks: u64 = start_ticks.context("a start time")?.parse()?;
         let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        // By this `vtctl local` finds it again.
+        // `vtctl local` identifies the process by this file.
         let mark = serde_json::json!({
             "pid": pid, "start_ticks": start_ticks, "boot_id": boot_id.trim()
         });
@@ -219,17 +218,17 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Where `vtctl.toml` lies.
+    /// The cluster's directory, which contains `vtctl.toml`.
     pub fn dir(&self) -> &Path {
         &self.directory
     }
 
-    /// Runs `vtctl` on this cluster; its output is the answer, a failure an error that has its words.
+    /// Runs `vtctl` on this cluster and returns its output. A failure becomes an error with its message.
     pub async fn vtctl(&self, arguments: &[&str]) -> anyhow::Result<String> {
         self.vtctl_within(arguments, PATIENCE).await
     }
 
-    /// The same with another timeout.
+    /// Like `vtctl`, with a custom timeout.
     pub async fn vtctl_within(
         &self,
         arguments: &[&str],
@@ -262,19 +261,19 @@ impl LocalCluster {
     /// What `vtctl -o json` prints, whatever its exit code.
     pub async fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<T> {
         let arguments = [&["-o", "json"], arguments].concat();
-        // A status that is not whole is told by the exit code as well.
+        // The exit code is ignored, because it is also non-zero when the status is merely unhealthy.
         let output = self.run(&arguments, PATIENCE).await?;
         let words = String::from_utf8_lossy(&output.stderr);
         serde_json::from_slice(&output.stdout)
             .with_context(|| format!("read what vtctl {} says: {words}", arguments.join(" ")))
     }
 
-    /// What runs and how the replica set stands.
+    /// The running processes and the state of the replica set.
     pub async fn overview(&self) -> anyhow::Result<Overview> {
         self.json(&["local", "status"]).await
     }
 
-    /// What the coordinators agree on.
+    /// The output of `vtctl cluster show`.
     pub async fn cluster(&self) -> anyhow::Result<Cluster> {
         self.json(&["cluster", "show"]).await
     }
@@ -318,7 +317,7 @@ impl LocalCluster {
         })
     }
 
-    /// The agent's own session at the mysqld of its tablet, which may everything.
+    /// Options for the agent's fully privileged account on its tablet's mysqld.
     pub fn admin(&self, alias: &str, database: &str) -> anyhow::Result<mysql_async::Opts> {
         let socket = self.dir().join("data").join(alias).join("mysqld.sock");
         let password = password(&self.dir().join("config/credentials.toml"), "[admin]")?;
@@ -338,9 +337,9 @@ impl LocalCluster {
         result
     }
 
-    /// What failed and what everybody said, for whoever looks into a failed test.
+    /// Prints the error, the cluster's events and its logs, to help debug a failed test.
     pub async fn show_failure(&self, error: &anyhow::Error) {
-        // First, because the runner's own words of it lie between the logs and a backtrace, and long outputs get cut there.
+        // Print the error first: the test runner prints it between the logs and a backtrace, where long output is cut.
         eprintln!("--- failure\n{error:#}");
         let backtrace = error.backtrace().to_string();
         for place in backtrace.lines().filter(|line| line.contains(" at ./")) {
@@ -367,7 +366,7 @@ impl LocalCluster {
         }
     }
 
-    /// Nobody else ends a cluster whose test was killed by a time limit.
+    /// Starts a watchdog that removes the cluster when this process ends, such as when a time limit kills the test.
     fn end_when_this_process_does(&self) -> anyhow::Result<()> {
         let script = r#"while kill -0 "$1" 2>/dev/null; do sleep 1; done
             for place in "$3"/data/*; do
@@ -395,7 +394,7 @@ impl LocalCluster {
         if self.dir().join("vtctl.toml").exists() {
             self.down(&["--purge"]);
         }
-        // It may be gone already.
+        // The directory may already have been removed.
         let _ = fs::remove_dir_all(self.dir());
     }
 
@@ -420,7 +419,7 @@ impl LocalCluster {
 impl Drop for LocalCluster {
     fn drop(&mut self) {
         if !self.disks.is_empty() {
-            // What hangs on a disk ends with the hanging; what is mounted cannot be removed.
+            // Thaw the disks first: a process hung on a frozen disk cannot exit, and a mounted disk cannot be removed.
             for disk in self.disks.values_mut() {
                 report(disk.thaw());
             }
@@ -454,7 +453,7 @@ async fn turn(bin_dir: &Path) -> anyhow::Result<File> {
     }
 }
 
-/// Ends a process at once, as the kernel's memory killer or a crash would.
+/// Kills a process with SIGKILL, like the OOM killer or a crash, and waits until it is gone.
 pub fn kill_now(pid: Option<i32>) -> anyhow::Result<()> {
     let pid = pid.context("it does not run")?;
     kill(Pid::from_raw(pid), Signal::SIGKILL).with_context(|| format!("kill process {pid}"))?;
@@ -466,13 +465,13 @@ pub fn kill_now(pid: Option<i32>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops a process, or lets it go on.
+/// Sends a signal to a process, such as to pause or resume it.
 pub fn signal(pid: Option<i32>, signal: Signal) -> anyhow::Result<()> {
     let pid = pid.context("it does not run")?;
     kill(Pid::from_raw(pid), signal).with_context(|| format!("{signal} to process {pid}"))
 }
 
-/// A process that ends keeps its ports until its last thread is gone; its first one may be left, as a zombie, for its parent.
+/// Whether a process has released its ports: all its threads have exited, except possibly the main one as a zombie.
 fn is_gone(pid: i32) -> bool {
     let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else {
         return true;
@@ -481,12 +480,12 @@ fn is_gone(pid: i32) -> bool {
     stat.contains(") Z ") && threads <= 1
 }
 
-/// Where the programs under test lie.
+/// The directory of the programs under test.
 pub fn bin_dir() -> anyhow::Result<PathBuf> {
     if let Some(dir) = env::var_os("VT_BIN_DIR").filter(|dir| !dir.is_empty()) {
         return Ok(PathBuf::from(dir));
     }
-    // This program lies in the folder `deps` beside them.
+    // Test executables are in `deps`, one level below the programs.
     let myself = env::current_exe()?;
     let folder = myself.parent().and_then(Path::parent);
     Ok(folder.context("this program lies nowhere")?.to_owned())

@@ -13,7 +13,7 @@ use vt_kit::{PATIENCE, eventually_ok};
 
 use super::local::{LocalCluster, Shape};
 
-/// Exists, with the cluster's shape in it, while the cluster is fit for the next scenario.
+/// A marker file with the cluster's shape. It exists while the cluster can be reused for the next scenario.
 const READY: &str = "ready";
 
 #[derive(Deserialize)]
@@ -37,8 +37,8 @@ pub async fn on_own_cluster(
     cluster.explained(scenario(&cluster).await).await
 }
 
-/// The same on the shared cluster. The scenario may create keyspaces, users and stores, and kill processes. It must
-/// undo any other change.
+/// Runs a scenario on the shared cluster. The scenario may create keyspaces, users and stores, and kill processes. It
+/// must undo any other change.
 pub async fn on_shared_cluster(
     shape: Shape,
     scenario: impl AsyncFnOnce(&LocalCluster) -> anyhow::Result<()>,
@@ -65,8 +65,7 @@ pub async fn on_shared_cluster(
 }
 
 impl LocalCluster {
-    /// The barrier after a set-up: every replica has applied what its primary has committed, and every router serves
-    /// every keyspace.
+    /// After a set-up, waits until each replica has applied its primary's commits and each router serves all keyspaces.
     pub async fn settle(&self) -> anyhow::Result<()> {
         let tablets: Vec<Tablet> = self.json(&["tablet", "list"]).await?;
         for primary in tablets.iter().filter(|it| it.role == "primary") {

@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 
-/// `vtctl local status`.
+/// The output of `vtctl local status`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Overview {
     pub processes: Vec<Process>,
     /// None while no coordinator answers.
     pub replica_set: Option<ReplicaSet>,
-    /// Why there is none, or what it misses.
+    /// Why the replica set is unavailable, or what it lacks to be healthy.
     pub missing: Option<String>,
 }
 
@@ -16,7 +16,7 @@ pub struct Overview {
 pub struct Process {
     pub name: String,
     pub pid: Option<i32>,
-    /// Where it serves gRPC (a coordinator) or MySQL (an agent's router).
+    /// The address on which the process serves gRPC (a coordinator) or MySQL (an agent's router).
     pub serves: String,
     pub tablet: Option<String>,
     pub mysqld: Option<String>,
@@ -32,7 +32,7 @@ pub struct ReplicaSet {
     pub phase: String,
     pub primary: Option<String>,
     pub serving: bool,
-    /// Why nothing goes on, and who would change that.
+    /// Why the replica set is blocked, and what would unblock it.
     #[serde(default)]
     pub blocked: Option<String>,
     pub ackers: Vec<String>,
@@ -77,14 +77,14 @@ pub struct Replication {
 }
 
 impl Report {
-    /// Receives, applies and acknowledges.
+    /// Whether both replication threads run and semi-sync acknowledgements are enabled.
     pub fn follows(&self) -> bool {
         let runs = |it: &Replication| it.io == "on" && it.sql == "on";
         self.replication.as_ref().is_some_and(runs) && self.semi_sync_replica == Some(true)
     }
 }
 
-/// `vtctl cluster show`.
+/// The output of `vtctl cluster show`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Cluster {
     pub cluster_id: String,
@@ -109,19 +109,19 @@ impl Overview {
             .unwrap_or_else(|| panic!("no tablet {alias} in {self:?}"))
     }
 
-    /// The alias of the primary that serves, once the replica set is at rest.
+    /// The alias of the serving primary, if the replica set is stable.
     pub fn serving_primary(&self) -> Option<&str> {
         let set = self.replica_set.as_ref()?;
         let is_open = set.serving && set.phase == "stable";
         set.primary.as_deref().filter(|_| is_open)
     }
 
-    /// The replica set's epoch; zero while nobody says.
+    /// The replica set's epoch; zero while no coordinator answers.
     pub fn epoch(&self) -> u64 {
         self.replica_set.as_ref().map_or(0, |set| set.epoch)
     }
 
-    /// Whether everything runs, one serves and all others replicate.
+    /// Whether the cluster is healthy: all processes run, a primary serves, and all other tablets replicate.
     pub fn is_whole(&self) -> bool {
         let runs =
             |it: &Process| it.pid.is_some() && (it.tablet.is_none() || it.mysqld_pid.is_some());

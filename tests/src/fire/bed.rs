@@ -8,13 +8,13 @@ use anyhow::Context;
 use super::{MEMBERS, member::Member};
 use crate::bed::{namespaces, network};
 
-/// The members.
+/// The fixture: the coordinators under test.
 pub struct Bed {
     pub members: Vec<Member>,
 }
 
 impl Bed {
-    /// Makes network and disks and starts the members. Expects namespaces of its own: see [`namespaces`].
+    /// Creates the network and disks, and starts the members. Must run in its own [`namespaces`].
     pub fn make(program: &Path, directory: &Path) -> anyhow::Result<Self> {
         namespaces::hide_names()?;
         network::make(MEMBERS).context("make a network between namespaces")?;
@@ -28,13 +28,13 @@ impl Bed {
         Ok(bed)
     }
 
-    /// Everything works again and everybody runs.
+    /// Repairs all faults, and restarts stopped members.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         network::heal(MEMBERS)?;
         self.members.iter_mut().try_for_each(Member::heal)
     }
 
-    /// Members that ended although nobody told them to, in words.
+    /// Describes each member that has exited unexpectedly.
     pub fn ended_by_themselves(&mut self) -> anyhow::Result<Vec<String>> {
         let mut found = Vec::new();
         for member in &mut self.members {

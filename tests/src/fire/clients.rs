@@ -23,21 +23,21 @@ use super::{
     register::{Failure, Register},
 };
 
-/// Clients at once.
+/// The number of concurrent clients.
 pub const CLIENTS: usize = 12;
-/// Records in all; two after each other are read and written together now and then.
+/// The number of records. Adjacent pairs are sometimes read and written together.
 pub const RECORDS: usize = 6;
-/// How long a client waits for one answer, in milliseconds: shorter than an election or longer.
+/// The range of a client's request timeout in milliseconds, from shorter to longer than an election.
 const ANSWER_MS: (u64, u64) = (100, 2_000);
-/// How long a client goes on asking for the outcome of a write: most of them longer than any fault lasts.
+/// How long most clients retry to learn the outcome of a write: longer than any fault lasts.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Percent of the writes whose clients lose patience at the first answer that does not come.
+/// The percentage of writes that are given up after the first missing response.
 const IMPATIENT_PERCENT: u64 = 10;
 /// Percent of the writes that delete.
 const DELETES_PERCENT: u64 = 10;
-/// Between two operations of a client, in milliseconds.
+/// The pause between two operations of a client, in milliseconds.
 const THINK_MS: (u64, u64) = (0, 15);
-/// Before a request is sent again.
+/// The pause before a request is retried.
 const AGAIN: Duration = Duration::from_millis(30);
 
 /// What all clients share.
@@ -45,11 +45,11 @@ const AGAIN: Duration = Duration::from_millis(30);
 pub struct Stage {
     pub recorder: Arc<Recorder>,
     pub diary: Arc<Diary>,
-    /// No further operations; those under way are brought to their end.
+    /// Tells the clients to finish their current operations and start no new ones.
     pub stop: Arc<AtomicBool>,
 }
 
-/// One of them.
+/// One client that reads and writes records.
 pub struct Client {
     number: u64,
     random: Random,
@@ -58,7 +58,7 @@ pub struct Client {
     /// Revisions as far as this client knows; zero for a record that does not exist.
     known: BTreeMap<String, u64>,
     writes: u64,
-    /// Whom it asked last, as long as that one answers.
+    /// The member that this client used last, and keeps using while it answers.
     member: usize,
 }
 
@@ -80,7 +80,7 @@ impl Client {
         }
     }
 
-    /// Until it is told to stop.
+    /// Reads and writes at random until `stop` is set.
     pub async fn run(mut self) {
         while !self.stage.stop.load(Ordering::Relaxed) {
             if self.random.chance(45) {
@@ -102,7 +102,7 @@ impl Client {
         Duration::from_millis(self.random.between(ANSWER_MS.0, ANSWER_MS.1))
     }
 
-    /// One record or a pair.
+    /// Chooses one record or a pair at random.
     fn records(&mut self) -> Vec<String> {
         let number = self.random.between(0, RECORDS as u64 - 1) as usize;
         if self.random.chance(20) {
@@ -154,7 +154,7 @@ impl Client {
 
     async fn write(&mut self) {
         let records = self.records();
-        // Half of the writes go by what the client remembers.
+        // Half of the writes use the revisions that the client remembers, without reading first.
         if self.random.chance(50) {
             let member = self.pick_member();
             self.read_at(member, records.clone()).await;
@@ -214,7 +214,7 @@ impl Client {
                 .await;
             match answer {
                 Ok(answer) => return Some(answer),
-                // Nothing was done, so asking the leader is no loss of patience.
+                // The request was not executed, so a retry at the leader does not count against the client's timeout.
                 Err(Failure::Elsewhere(Some(leader))) => {
                     member = leader;
                     self.member = leader;

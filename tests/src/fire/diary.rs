@@ -5,7 +5,7 @@ use std::{
     time::Instant,
 };
 
-/// Both, with times since it was begun.
+/// The log of faults and problems, with times since the start of the run.
 #[derive(Debug)]
 pub struct Diary {
     began: Instant,
@@ -30,14 +30,14 @@ impl Diary {
         self.pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something happened.
+    /// Logs an event.
     pub fn note(&self, what: &str) {
         let line = format!("{:>7} ms  {what}", self.began.elapsed().as_millis());
         println!("{line}");
         self.pages().entries.push(line);
     }
 
-    /// Something is wrong.
+    /// Logs a problem and records it as a finding.
     pub fn find(&self, what: String) {
         self.note(&format!("FOUND {what}"));
         self.pages().findings.push(what);

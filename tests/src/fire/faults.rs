@@ -1,5 +1,4 @@
-//! Executes a fault plan on the test bed in its own thread, and logs it in the diary. It detects members that exit
-//! unexpectedly.
+//! Runs a fault plan on the fixture in its own thread, and logs it in the diary. It detects unexpected member exits.
 
 use std::{
     sync::{
@@ -21,12 +20,12 @@ use super::{
 };
 use crate::bed::network;
 
-/// Packets queue in it.
+/// The rate of a slowed link, low enough that packets queue.
 const SLOW_KBIT: u32 = 256;
-/// Between two looks at who still runs.
+/// The interval at which members are checked for unexpected exits.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Does what is planned.
+/// Executes a fault plan.
 pub struct Faults {
     pub bed: Bed,
     pub diary: Arc<Diary>,
@@ -37,7 +36,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Carries out the plan; at the end everything is healed. What could not be done is an error of the bed.
+    /// Executes the plan, and repairs all faults at the end. An error means that the fixture itself failed.
     pub fn carry_out(mut self, plan: &[Episode]) -> anyhow::Result<Self> {
         for episode in plan {
             if self.stop.load(Ordering::Relaxed) {
@@ -54,7 +53,7 @@ impl Faults {
         Ok(self)
     }
 
-    /// Lets time pass, in which nobody may end.
+    /// Waits for `time`, and reports any member that exits meanwhile.
     pub fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + time;
         loop {

@@ -15,12 +15,12 @@ use super::{
 };
 
 const REPLICA_SET: &str = "main";
-/// Between two attempts.
+/// The pause between two attempts.
 const AGAIN: Duration = Duration::from_millis(100);
 /// How long one attempt may take.
 const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// Asks one member after the other until there is a keyspace.
+/// Tries the members in turn until the keyspace has been created.
 pub async fn prepare(agent: &Register, operator: &Register, limit: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + limit;
     for member in (0..MEMBERS).cycle() {
@@ -50,7 +50,7 @@ async fn make_keyspace(agent: &Register, operator: &Register, member: usize) -> 
     let request = wire::CreateKeyspaceRequest {
         name: KEYSPACE.to_owned(),
         replica_set: REPLICA_SET.to_owned(),
-        // A refusal stands for its id, and this is asked until there is a replica set.
+        // No request id: a refusal is remembered under its id, and this request repeats until the replica set exists.
         request_id: String::new(),
         ..Default::default()
     };

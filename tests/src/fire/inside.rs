@@ -1,4 +1,4 @@
-//! One run: sets up the test bed, clients and faults, then checks the result. It must already be inside its own
+//! One run: sets up the fixture, clients and faults, then checks the result. It must already be inside its own
 //! namespaces: see [`crate::bed::namespaces`].
 
 use std::{
@@ -35,23 +35,23 @@ use super::{
 };
 use crate::{bed::network, pki};
 
-/// How long the members have until the first of them leads.
+/// How long the members may take to elect their first leader.
 const FIRST_LEADER: Duration = Duration::from_secs(30);
-/// How long clients may take to bring their last operation to its end: one that insists gives up before.
+/// How long clients may take to finish their last operation; longer than a client keeps retrying.
 const LAST_ANSWERS: Duration = Duration::from_secs(45);
 
-/// What a run needs to know.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub seed: u64,
     pub seconds: u64,
-    /// The vt-coordinator that is tried.
+    /// The path of the vt-coordinator under test.
     pub program: PathBuf,
-    /// Where configuration, disks and logs lie.
+    /// The directory for configurations, disks and logs.
     pub directory: PathBuf,
 }
 
-/// Everything that was found to be wrong, after saying what happened. An error if it could not be tried.
+/// Runs the test, prints a summary, and returns the violations. An error means that the test could not be run.
 pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     let plan = plan(settings.seed, settings.seconds);
     let hosts: Vec<String> = (0..MEMBERS).map(network::address).collect();
@@ -86,11 +86,11 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     tell(settings, &diary, &stage, outcome)
 }
 
-/// Those who write and read, and those who watch.
+/// The running clients and watchers.
 struct Crowd {
     clients: JoinSet<()>,
     watchers: JoinSet<(usize, ReceivedChanges)>,
-    /// Up to which revision the watchers watch.
+    /// The revision at which the watchers stop.
     until: Arc<AtomicU64>,
 }
 
@@ -114,14 +114,14 @@ impl Crowd {
         Ok(crowd)
     }
 
-    /// Clients bring what they began to its end.
+    /// Waits for the clients to finish their current operations.
     async fn clients_end(&mut self) -> anyhow::Result<()> {
         let all = async { while self.clients.join_next().await.is_some() {} };
         let ended = tokio::time::timeout(LAST_ANSWERS, all).await;
         ended.context("clients do not end")
     }
 
-    /// What is wrong with what watchers were sent, or that they are not sent the end of it.
+    /// Waits for the watchers, and reports wrong updates, or that a watcher never received the last revision.
     async fn watchers_end(&mut self, history: &History) -> Vec<String> {
         let newest = history
             .operations()

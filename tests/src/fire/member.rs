@@ -23,11 +23,10 @@ use crate::{
     pki,
 };
 
-/// How long a process may take to end: a clean stop hands leadership over first, and a busy machine takes its time.
+/// How long a process may take to exit: a clean stop transfers leadership first, and the machine may be busy.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// Bytes of its filesystem: room for the log and its copies while it is compacted, and soon full.
+/// The size of a member's filesystem: enough for the log and its copies during compaction, yet quick to fill.
 const DISK_SIZE: u64 = 128 * 1024 * 1024;
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A coordinator, its disk and its files.
@@ -38,14 +37,14 @@ pub struct Member {
     config: PathBuf,
     log: PathBuf,
     child: Option<Child>,
-    /// It was told to end.
+    /// The test has signalled the process to exit.
     is_ending: bool,
-    /// Its disk has failed with the power and must be mounted again.
+    /// The member has lost power, so its disk must be remounted.
     is_without_power: bool,
 }
 
 impl Member {
-    /// Makes its disk and its configuration in `directory`; nothing runs yet.
+    /// Creates the member's disk and configuration in `directory`, without starting it.
     pub fn make(number: usize, program: &Path, directory: &Path) -> anyhow::Result<Self> {
         let path = |what: &str| directory.join(format!("member{}{what}", number + 1));
         let disk = Disk::make(path(".image"), path(""), DISK_SIZE)?;
@@ -69,7 +68,7 @@ impl Member {
             return Ok(());
         }
         let log = File::options().create(true).append(true).open(&self.log)?;
-        // nsenter becomes the program, so its process is ours.
+        // nsenter execs the program, so the child process is the program itself.
         let child = Command::new("nsenter")
             .arg(format!("--net={}", network::namespace(self.number)))
             .arg("--")
@@ -94,13 +93,13 @@ impl Member {
         kill(pid, signal).with_context(|| format!("signal member {}", self.number + 1))
     }
 
-    /// As a crash would; what hangs on its disk ends with the hanging.
+    /// Sends SIGKILL, as in a crash. A process that hangs on a frozen disk exits only once that is thawed.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         self.is_ending = true;
         self.signal(Signal::SIGKILL)
     }
 
-    /// As systemd would.
+    /// Sends SIGTERM, as systemd would.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         self.is_ending = true;
         self.signal(Signal::SIGTERM)
@@ -114,7 +113,7 @@ impl Member {
         self.signal(Signal::SIGCONT)
     }
 
-    /// As pulling the plug would: nothing more is written, what was not synced is lost.
+    /// Simulates a power loss: nothing more is written, and unsynced data is lost.
     pub fn lose_power(&mut self) -> anyhow::Result<()> {
         if std::mem::replace(&mut self.is_without_power, true) {
             return Ok(());
@@ -125,7 +124,7 @@ impl Member {
         self.kill()
     }
 
-    /// Takes all the space on its disk.
+    /// Uses up all free space on the member's disk.
     pub fn fill_disk(&self) -> anyhow::Result<()> {
         if self.is_without_power || self.disk.is_frozen() {
             return Ok(());
@@ -133,7 +132,7 @@ impl Member {
         self.disk.fill()
     }
 
-    /// Lets everything hang that uses its disk.
+    /// Freezes the member's disk, so that writes to it hang.
     pub fn freeze_disk(&mut self) -> anyhow::Result<()> {
         if self.is_without_power {
             return Ok(());
@@ -141,7 +140,7 @@ impl Member {
         self.disk.freeze()
     }
 
-    /// Whatever was done to process and disk is taken back; it runs.
+    /// Repairs all faults of the process and its disk, and restarts it if necessary.
     pub fn heal(&mut self) -> anyhow::Result<()> {
         self.disk.thaw()?;
         self.unpause()?;
@@ -179,7 +178,7 @@ impl Member {
         Ok(())
     }
 
-    /// How it ended although nobody told it to.
+    /// The exit status, if the process has exited unexpectedly.
     pub fn ended_by_itself(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let Some(child) = self.child.as_mut().filter(|_| !self.is_ending) else {
             return Ok(None);
@@ -191,7 +190,7 @@ impl Member {
         Ok(status)
     }
 
-    /// Writes down where each of its threads is, for whoever looks into why it does not answer.
+    /// Saves the state of each thread of the process, to help debug why it does not answer.
     pub fn tell_threads(&self) -> anyhow::Result<()> {
         let Some(child) = &self.child else {
             return Ok(());
@@ -207,7 +206,7 @@ impl Member {
         Ok(fs::write(self.log.with_extension("threads"), text)?)
     }
 
-    /// Everything it has said so far.
+    /// The member's log so far.
     pub fn said(&self) -> String {
         let bytes = fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()

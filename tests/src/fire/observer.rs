@@ -13,12 +13,12 @@ use vt_proto::wire;
 
 use super::{diary::Diary, register::Register};
 
-/// Between two looks at one member.
+/// The interval at which each member is polled.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A member that does not answer is dead, paused or cut off.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What was seen last.
+/// The most recently observed leader and term.
 #[derive(Debug, Default)]
 pub struct Observed {
     leader: AtomicUsize,
@@ -32,7 +32,7 @@ impl Observed {
     }
 }
 
-/// What a member says of itself and of its group.
+/// A member's local view of itself and its group.
 pub async fn look(register: &Register, member: usize) -> Option<wire::ClusterView> {
     let request = wire::GetClusterRequest { stale: true };
     let mut admin = register.admin(member);
@@ -40,7 +40,7 @@ pub async fn look(register: &Register, member: usize) -> Option<wire::ClusterVie
     Some(answer.ok()?.ok()?.into_inner())
 }
 
-/// Looks at one member for ever; a change of leaders is noted.
+/// Polls one member forever, and logs changes of leader.
 pub async fn observe(
     register: Register,
     member: usize,

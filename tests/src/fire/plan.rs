@@ -7,7 +7,7 @@ use vt_sim::random::Random;
 
 use super::MEMBERS;
 
-/// Who is hit; leaders and followers are found out at the time.
+/// The target of a fault. Leader and follower are determined when the fault starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
     Leader,
@@ -30,40 +30,40 @@ impl fmt::Display for Whom {
     }
 }
 
-/// What is done to each of them.
+/// The fault that is applied to each target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Injury {
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     Kill,
     /// SIGKILL, and what was not synced is lost.
     LosePower,
     /// SIGTERM: leadership is handed over.
     Stop,
-    /// SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     Pause,
-    /// Neither members nor clients are reached, in neither direction.
+    /// Cut off from members and clients, in both directions.
     Isolate,
-    /// The cable is out.
+    /// The network link is taken down, like an unplugged cable.
     Unplug,
     /// Cut off from the other members; clients still reach it.
     CutFromPeers,
     /// Cut off from one other member only.
     CutOneLink,
-    /// Hears nobody and is heard.
+    /// All packets to the member are dropped; its own still arrive.
     Deafen,
-    /// Is heard by nobody and hears.
+    /// All packets from the member are dropped; it still receives.
     Mute,
-    /// Its filesystem is full.
+    /// The member's filesystem is full.
     FillDisk,
-    /// Its filesystem does not answer.
+    /// The member's filesystem hangs.
     FreezeDisk,
-    /// It receives slowly.
+    /// The member's incoming traffic is rate-limited.
     SlowDown,
-    /// Members lose packets of each other.
+    /// Some packets between members are dropped.
     LosePackets,
 }
 
-/// Everything that can happen, with those that it happens to. Dealt like cards, so that a short run sees all of it.
+/// All combinations of fault and target. They are drawn without replacement, so that a short run covers all of them.
 const CARDS: &[(Injury, Whom)] = &[
     (Injury::Kill, Whom::Leader),
     (Injury::Kill, Whom::Follower),
@@ -99,7 +99,7 @@ const CARDS: &[(Injury, Whom)] = &[
     (Injury::LosePackets, Whom::All),
 ];
 
-/// Some injuries at once, held for a while, then healed; the next come after a rest, in which the group may or may not recover.
+/// Simultaneous faults that last for `hold` and are then repaired. The group may or may not recover during `rest`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Episode {
     pub injuries: Vec<(Injury, Whom)>,
@@ -117,12 +117,12 @@ impl fmt::Display for Episode {
     }
 }
 
-/// Percent of the episodes in which two things happen at once.
+/// The percentage of episodes with two simultaneous faults.
 const TWO_AT_ONCE_PERCENT: u64 = 25;
-/// Percent of the episodes that last long enough for everybody's patience to end.
+/// The percentage of episodes that last long enough for timeouts to expire.
 const LONG_PERCENT: u64 = 15;
 
-/// What fills `seconds`.
+/// Generates enough episodes to fill `seconds`.
 pub fn plan(seed: u64, seconds: u64) -> Vec<Episode> {
     let mut random = Random::new(seed);
     let mut deck = Vec::new();
@@ -156,7 +156,7 @@ fn deal(random: &mut Random, deck: &mut Vec<(Injury, Whom)>) -> (Injury, Whom) {
     }
     let drawn = random.between(0, deck.len() as u64 - 1) as usize;
     let (injury, whom) = deck.swap_remove(drawn);
-    // Followers are told apart by their number.
+    // Sometimes target a member by number, so that either follower can be hit.
     let member = random.between(0, MEMBERS as u64 - 1) as usize;
     match whom {
         Whom::Follower if random.chance(50) => (injury, Whom::Member(member)),
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_plans_the_same_again_and_fills_the_time() {
+    fn the_same_seed_gives_the_same_plan_of_the_requested_length() {
         for seed in 0..50 {
             let episodes = plan(seed, 60);
             assert_eq!(episodes, plan(seed, 60));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_minutes_see_every_injury() {
+    fn a_three_minute_plan_contains_every_kind_of_fault() {
         for seed in 0..50 {
             let episodes = plan(seed, 180);
             let dealt: Vec<_> = episodes.iter().flat_map(|it| &it.injuries).collect();

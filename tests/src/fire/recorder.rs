@@ -35,13 +35,13 @@ impl Recorder {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// A client asks now.
+    /// Records a client's call at the current time.
     pub fn call(&self, client: u64, call: Call) -> OperationId {
         let mut history = self.history();
         history.call(client, self.now_us(), call)
     }
 
-    /// It is answered now, from this place in the log if that is known.
+    /// Records the response at the current time, with its log index if that is known.
     pub fn answer(&self, id: OperationId, answer: Answer, read_at: Option<u64>) {
         let (is_write, index) = match &answer {
             Answer::Written { revision } => (true, Some(*revision)),
@@ -63,13 +63,13 @@ impl Recorder {
         }
     }
 
-    /// The places in the log that answers told.
+    /// The log indexes that responses reported, with their times.
     pub fn places(&self) -> Vec<TimedAnswer> {
         let places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
         places.clone()
     }
 
-    /// Everything so far.
+    /// A copy of the history so far.
     pub fn so_far(&self) -> History {
         self.history().clone()
     }

@@ -14,19 +14,19 @@ use crate::bed::network::{self, GRPC_PORT};
 
 /// The records are the vschemas of tables in this keyspace.
 pub const KEYSPACE: &str = "fire";
-/// A member that does not answer a connection is cut off.
+/// A member that does not accept a connection within this time is assumed to be cut off.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A connection whose other end vanished without a word is noticed after this, twice.
+/// The keep-alive interval and timeout: a peer that vanishes silently is noticed after twice this time.
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
-/// Why there is no answer.
+/// Why a request has no definite response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Not done: this member does not lead, that one may.
+    /// Not executed, because this member is not the leader. Holds the probable leader, if known.
     Elsewhere(Option<usize>),
-    /// Not known whether it was done: the same request may be sent again.
+    /// The outcome is unknown; the same request may be retried.
     Perhaps(String),
-    /// Nobody foresaw this answer.
+    /// An unexpected response.
     Unforeseen(String),
 }
 
@@ -37,7 +37,7 @@ pub struct Register {
 }
 
 impl Register {
-    /// Connects when it is first used, and shows this certificate.
+    /// Creates connections that open on first use and present this certificate.
     pub fn new(shown: &ClientTlsConfig) -> anyhow::Result<Self> {
         let channels = (0..MEMBERS).map(|member| channel(member, shown));
         Ok(Self {
@@ -57,7 +57,7 @@ impl Register {
         RecordsClient::new(self.channels[member].clone())
     }
 
-    /// All of the records at one moment, the newest there is, and the log index of that moment.
+    /// Reads the records atomically and linearizably, and returns them with the log index of the read.
     pub async fn read(
         &self,
         member: usize,
@@ -80,7 +80,7 @@ impl Register {
         Ok((answer.revision, found))
     }
 
-    /// All of the changes or none.
+    /// Writes the changes atomically.
     pub async fn write(
         &self,
         member: usize,
@@ -143,7 +143,7 @@ pub fn wire_record(record: &str, revision: u64, given: Option<&str>) -> wire::Re
     }
 }
 
-/// The name of one of our records, its revision and its value; no value if it was deleted.
+/// The name of a test record, with its revision and value, or `None` for those if it was deleted.
 pub fn named(record: wire::Record) -> Option<(String, Option<(u64, String)>)> {
     let Some(wire::record_key::Key::VschemaTable(key)) = record.key?.key else {
         return None;
@@ -157,7 +157,7 @@ pub fn named(record: wire::Record) -> Option<(String, Option<(u64, String)>)> {
     (key.keyspace == KEYSPACE).then_some((key.table, value))
 }
 
-/// A refused write that says at which revision it found which record, as `vschema/shop/orders is at revision 8, not at 7`.
+/// Parses a revision conflict from an error such as `vschema/shop/orders is at revision 8, not at 7`.
 fn conflict(failure: Failure) -> Result<Answer, Failure> {
     let Failure::Unforeseen(text) = &failure else {
         return Err(failure);
@@ -176,7 +176,7 @@ fn channel(member: usize, shown: &ClientTlsConfig) -> Result<Channel, tonic::tra
     Ok(endpoint
         .tls_config(shown.clone())?
         .connect_timeout(CONNECT_TIMEOUT)
-        // Also where it vanished in the middle of the handshake, of which no other limit knows.
+        // TCP keep-alive also detects a peer that vanishes during the handshake, which no other timeout covers.
         .tcp_keepalive(Some(KEEPALIVE))
         .tcp_keepalive_interval(Some(KEEPALIVE))
         .http2_keep_alive_interval(KEEPALIVE)
@@ -185,7 +185,7 @@ fn channel(member: usize, shown: &ClientTlsConfig) -> Result<Channel, tonic::tra
         .connect_lazy())
 }
 
-/// The server is told how long the client waits.
+/// Wraps a message in a request that tells the server the client's timeout.
 fn within<T>(message: T, limit: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(limit);
@@ -214,7 +214,7 @@ fn failure(status: &Status) -> Failure {
         | Code::DeadlineExceeded
         | Code::Cancelled
         | Code::ResourceExhausted
-        // What tonic says of a connection that broke in the middle.
+        // tonic reports these codes when a connection breaks during a request.
         | Code::Unknown
         | Code::Internal => Failure::Perhaps(text),
         _ => Failure::Unforeseen(text),

@@ -18,16 +18,15 @@ use super::{
     register::{Failure, Register},
 };
 
-/// How long a healed group may take until everybody is up to date and answers.
+/// How long a repaired group may take until every member is up to date and answers.
 pub const CONVERGENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// What no member may ever say.
+/// Text that must never appear in a member's log.
 const BAD_WORDS: &[&str] = &["panicked at", "invariant", "RUST_BACKTRACE"];
 
-/// What one member says of itself: whom it follows, and all records as it has them.
+/// One member's local view: its leader, and its copy of all records.
 async fn mind(register: &Register, member: usize) -> Option<Mind> {
     let view = look(register, member).await?;
     let request = wire::ReadRecordsRequest {
@@ -42,7 +41,7 @@ async fn mind(register: &Register, member: usize) -> Option<Mind> {
 
 type Mind = (u64, u64, wire::ReadRecordsResponse);
 
-/// One leader, and everybody has the same records at the same place in the log.
+/// Waits until all members agree on a leader, and have the same records at the same log index.
 pub async fn converge(register: &Register) -> anyhow::Result<()> {
     let deadline = Instant::now() + CONVERGENCE;
     loop {
@@ -72,7 +71,7 @@ pub async fn converge(register: &Register) -> anyhow::Result<()> {
     }
 }
 
-/// Every member answers a read of every record with the newest there is.
+/// Reads every record linearizably through every member.
 pub async fn read_everywhere(register: &Register, recorder: &Recorder) -> anyhow::Result<()> {
     let deadline = Instant::now() + CONVERGENCE;
     for asked in 0..MEMBERS {
@@ -103,7 +102,7 @@ pub async fn read_everywhere(register: &Register, recorder: &Recorder) -> anyhow
     Ok(())
 }
 
-/// What is wrong with a history.
+/// Checks a history's revisions and linearizability, and returns the violations.
 pub fn judge(history: &History, places: &[TimedAnswer]) -> Vec<String> {
     let mut found = Vec::new();
     found.extend(revisions::check(places).err());
@@ -111,7 +110,7 @@ pub fn judge(history: &History, places: &[TimedAnswer]) -> Vec<String> {
     found
 }
 
-/// What is wrong with what members said.
+/// The lines of the members' logs that show a panic or a broken invariant.
 pub fn bad_words(bed: &Bed) -> Vec<String> {
     let mut found = Vec::new();
     for member in &bed.members {
@@ -124,7 +123,7 @@ pub fn bad_words(bed: &Bed) -> Vec<String> {
     found
 }
 
-/// How much happened.
+/// Counts the history's operations by outcome.
 pub fn summary(history: &History) -> String {
     let (mut reads, mut written, mut conflicts, mut refused, mut open) = (0, 0, 0, 0, 0);
     for operation in history.operations() {

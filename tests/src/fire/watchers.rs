@@ -23,36 +23,36 @@ use super::{
     register::{Register, named},
 };
 
-/// Watchers at once.
+/// The number of concurrent watchers.
 pub const WATCHERS: usize = 4;
-/// How long one stays with a member, in milliseconds.
+/// How long a watcher stays with one member, in milliseconds.
 const STAY_MS: (u64, u64) = (500, 6_000);
-/// A member that does not open a stream within this time is left.
+/// A watcher moves on if its member does not open a stream within this time.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Before another member is asked.
+/// The pause before a watcher connects to another member.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// A value that a record got, or that it was deleted.
+/// A record's new value, or `None` if it was deleted.
 type Value = Option<String>;
 
-/// One of them.
+/// One subscriber that watches the records.
 pub struct Watcher {
     number: usize,
     random: Random,
     register: Register,
-    /// It ends when it has come this far.
+    /// The watcher stops once it has reached this revision.
     until: Arc<AtomicU64>,
     seen: ReceivedChanges,
 }
 
-/// What one was sent.
+/// The updates that one watcher has received.
 #[derive(Debug, Default)]
 pub struct ReceivedChanges {
-    /// Everything up to this revision.
+    /// The watcher has received everything up to this revision.
     position: u64,
     records: BTreeMap<String, (u64, Value)>,
     changes: BTreeMap<(u64, String), Value>,
-    /// After the first revision and up to the second, only the outcome was sent.
+    /// Revision ranges (start exclusive, end inclusive) for which a full state was sent instead of each change.
     skipped: Vec<(u64, u64)>,
     /// Parts of a full state that is not complete yet.
     parts: BTreeMap<String, (u64, Value)>,
@@ -60,7 +60,7 @@ pub struct ReceivedChanges {
 }
 
 impl Watcher {
-    /// It goes on until it has everything up to `until`, which is known at the end only.
+    /// Creates a watcher that runs until it reaches the revision `until`, which is set only at the end of the run.
     pub fn new(number: usize, random: Random, register: Register, until: Arc<AtomicU64>) -> Self {
         Self {
             number,
@@ -71,7 +71,7 @@ impl Watcher {
         }
     }
 
-    /// What it was sent, and by whom.
+    /// Watches until the final revision, and returns the watcher's number and the updates that it received.
     pub async fn run(mut self) -> (usize, ReceivedChanges) {
         while self.seen.position < self.until.load(Ordering::Relaxed) {
             self.stay().await;
@@ -80,7 +80,7 @@ impl Watcher {
         (self.number, self.seen)
     }
 
-    /// With one member, until it is time to go or the stream ends.
+    /// Watches one member for a random time, or until the stream ends.
     async fn stay(&mut self) {
         let member = self.random.between(0, MEMBERS as u64 - 1) as usize;
         let stay = self.random.between(STAY_MS.0, STAY_MS.1);
@@ -149,7 +149,7 @@ impl ReceivedChanges {
         self.changes.insert((revision, name), value);
     }
 
-    /// What is wrong with it beside the history.
+    /// Compares the received updates with the history, and returns the violations.
     pub fn judge(&self, history: &History) -> Vec<String> {
         let mut found = self.wrong.clone();
         for operation in history.operations() {
@@ -173,7 +173,7 @@ impl ReceivedChanges {
         found
     }
 
-    /// How much it was sent.
+    /// Summarizes how many updates the watcher received.
     pub fn summary(&self) -> String {
         let (changes, skips) = (self.changes.len(), self.skipped.len());
         format!(
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_wrong_or_backwards_is_found() {
+    fn missing_wrong_or_out_of_order_updates_are_detected() {
         let writes = [("a", 3, Some("x")), ("b", 4, None), ("a", 6, Some("y"))];
         let history = history(&writes);
         let complete = update(6, false, &writes);

@@ -13,20 +13,20 @@ use tokio::time::timeout;
 
 use crate::cluster::local::LocalCluster;
 
-/// A server that is well answers by then.
+/// A healthy server answers within this time.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// Early and late are these parts of all looks. What is before early is warming up.
+/// The samples are split into this many parts. The first is warm-up; the second is compared with the last.
 const PARTS: usize = 4;
-/// With fewer looks everything is warming up.
+/// With fewer samples, the whole run counts as warm-up and growth is not checked.
 const LOOKS_MIN: usize = 24;
 const SERVERS: &str = "all servers";
 
-/// Memory that is the routers' own may grow by so much between the early and the late part.
+/// How much the routers' own memory may grow between the early and the late samples.
 const GROWTH_PERCENT: u64 = 10;
 const GROWTH_KIB: u64 = 8 << 10;
-/// Of all else there may be so much more when everybody has left than before anybody came.
+/// How much any count other than memory may exceed its initial value after all clients have disconnected.
 const MORE_AT_REST: u64 = 8;
-/// Connections that nobody uses are ended by then.
+/// Idle connections are closed within this time.
 const REST_TIME_MAX: Duration = Duration::from_secs(150);
 const REST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -35,7 +35,7 @@ const FILES: &str = "open files";
 const CONNECTIONS: &str = "connections";
 const STATEMENTS: &str = "prepared statements";
 
-/// What there is of each thing, by whose it is and what.
+/// One sample: the amount of each resource, by owner and resource name.
 type Look = BTreeMap<(String, &'static str), u64>;
 
 /// One line of the report.
@@ -43,21 +43,21 @@ type Look = BTreeMap<(String, &'static str), u64>;
 pub struct UsageSample {
     pub whose: String,
     pub what: &'static str,
-    /// Medians of the second and of the last quarter of all looks.
+    /// `early` and `late` are the medians of the second and the last quarter of the samples.
     pub early: u64,
     pub late: u64,
     pub most: u64,
-    /// When everybody had left, if that was waited for.
+    /// The value after all clients have disconnected, if the test waited for that.
     pub rest: Option<u64>,
 }
 
-/// All looks so far.
+/// The samples of resource use so far.
 pub struct Usage<'a> {
     cluster: &'a LocalCluster,
-    /// Name and process of each agent.
+    /// The name and pid of each agent.
     agents: Vec<(String, i32)>,
     tablets: Vec<String>,
-    /// Before anybody came.
+    /// The sample taken before any client connected.
     before: Look,
     seen: Vec<Look>,
 }
@@ -83,13 +83,13 @@ impl<'a> Usage<'a> {
         Ok(usage)
     }
 
-    /// Notes what there is. A server that is down is looked at the next time.
+    /// Takes a sample, unless a server is down.
     pub async fn look(&mut self) -> anyhow::Result<()> {
         self.seen.extend(self.count().await?);
         Ok(())
     }
 
-    /// Nothing while a server does not answer. An agent that is gone is an error.
+    /// Measures resource use. `None` while a server does not answer; an error if an agent has exited.
     async fn count(&self) -> anyhow::Result<Option<Look>> {
         let mut look = Look::new();
         for (name, pid) in &self.agents {
@@ -97,7 +97,7 @@ impl<'a> Usage<'a> {
             look.insert((name.clone(), RESIDENT), resident_kib(*pid)?);
             look.insert((name.clone(), FILES), files);
         }
-        // Of all servers together: connections go where the primary goes.
+        // Sum over all servers, because connections move with the primary.
         let (mut all_statements, mut all_connections) = (0, 0);
         for tablet in &self.tablets {
             let Ok(Ok((statements, connections))) =
@@ -113,7 +113,7 @@ impl<'a> Usage<'a> {
         Ok(Some(look))
     }
 
-    /// Prepared statements and connections.
+    /// A server's numbers of prepared statements and connections.
     async fn of_server(&self, tablet: &str) -> anyhow::Result<(u64, u64)> {
         let mut session = Conn::new(self.cluster.admin(tablet, "vitrail")?).await?;
         let query = "SELECT VARIABLE_VALUE FROM performance_schema.global_status \
@@ -126,7 +126,8 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// What there was, and what was wrong with it: memory that grows, and what is left when everybody has left. Short soaks say neither.
+    /// Returns the report and the failures: memory growth, and resources left after clients are gone. Short soaks check
+    /// neither.
     pub async fn end(self) -> anyhow::Result<(Vec<UsageSample>, Vec<String>)> {
         let is_long = self.seen.len() >= LOOKS_MIN;
         let rest = match is_long {
@@ -163,7 +164,7 @@ impl<'a> Usage<'a> {
         Ok((lines, wrong))
     }
 
-    /// What there is when nothing but memory is more than before, or at the end of the time for that.
+    /// Samples until all counts except memory are back near their initial values, or the timeout expires.
     async fn rest(&self) -> anyhow::Result<Look> {
         let deadline = Instant::now() + REST_TIME_MAX;
         loop {
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn early_is_after_warming_up() {
+    fn the_early_median_skips_the_warm_up_samples() {
         assert_eq!(early_and_late(&[9, 9, 1, 2, 5, 5, 7, 8]), (2, 8));
         assert_eq!(early_and_late(&[1, 2]), (0, 0));
     }

@@ -19,17 +19,17 @@ use crate::cluster::{
 };
 
 const PAUSE_MS: (u64, u64) = (50, 500);
-/// Between two moves of the primary.
+/// The interval between two switchovers.
 const MOVE_INTERVAL: Duration = Duration::from_secs(45);
-/// A stranger stays so long at most.
+/// How long a misbehaving client stays connected, in milliseconds.
 const STRANGER_MS: (u64, u64) = (0, 3_000);
-/// A connection that runs nothing, or one in the middle of a statement: whoever it hits.
+/// Picks a random router connection to kill, whether it is idle or running a statement.
 const PICK: &str = "SELECT id FROM performance_schema.processlist WHERE user IN ('app', 'vt_app') ORDER BY RAND() LIMIT 1";
-/// The first bytes of a handshake's answer: a length that is not all there.
+/// The start of a handshake response, whose header announces more bytes than follow.
 const HALF_ANSWER: &[u8] = b"\x54\x00\x00\x01\x85\xa6\xff\x01";
 const NOT_MYSQL: &[u8] = b"GET / HTTP/1.1\r\nHost: router\r\n\r\n";
 
-/// Disturbs until it is dropped.
+/// Injects faults until the future is dropped.
 pub async fn rage(
     seed: u64,
     cluster: &LocalCluster,
@@ -49,7 +49,7 @@ pub async fn rage(
         ))
         .await;
         if Instant::now() >= moves_at {
-            // One that is not fit yet is refused.
+            // The switchover is refused if the candidate is not ready yet.
             let words = ["replica-set", "switchover", REPLICA_SET];
             log.count(match cluster.vtctl(&words).await {
                 Ok(_) => "switchover",
@@ -58,7 +58,7 @@ pub async fn rage(
             moves_at = Instant::now() + MOVE_INTERVAL;
         } else if random.chance(50) {
             let tablet: &String = random.pick(&tablets);
-            // Its server may be down: on a machine that is too busy a primary is replaced, and comes back.
+            // The tablet's server may be down: on an overloaded machine a primary can be replaced and restarted.
             if cut(cluster, tablet, log).await.is_err() {
                 log.count("server not reached");
             }
@@ -83,7 +83,7 @@ async fn cut(cluster: &LocalCluster, tablet: &str, log: &Log) -> anyhow::Result<
         .with_context(|| format!("connect to the mysqld of {tablet}"))?;
     let found: Option<u64> = session.query_first(PICK).await?;
     if let Some(id) = found {
-        // It may have ended meanwhile.
+        // The connection may have closed meanwhile.
         if session.query_drop(format!("KILL {id}")).await.is_ok() {
             log.count("server connection killed");
         }

@@ -17,26 +17,26 @@ use vt_sim::random::Random;
 use super::{KEYSPACE, Log};
 use crate::cluster::login::Login;
 
-/// Acts of a session.
+/// The range for the number of actions in a session.
 const ACTS: (u64, u64) = (1, 25);
-/// Every answer is there by then, also while the primary moves.
+/// Every action must finish within this time, even during a switchover.
 const ACT_TIME_MAX: Duration = Duration::from_secs(40);
-/// Rows of a large answer, and bytes in each.
+/// The number of rows in a large result; `ROW_BYTES` is the size of each.
 const ROWS: u64 = 1_000;
 const ROW_BYTES: u64 = 1_000;
-/// A slow reader waits so long in the middle of an answer.
+/// How long a slow reader pauses in the middle of a result.
 const SLOW_MS: (u64, u64) = (10, 2_000);
-/// How long the lock of a session that has left may be there still, in seconds.
+/// How long a disconnected session's named lock may still be held, in seconds.
 const INHERIT_SECONDS: u64 = 20;
-/// Locks whose sessions have left; more would say the same.
+/// The most locks of disconnected sessions that are remembered for checking; more would add nothing.
 const LEFT_MAX: usize = 100;
-/// The server's own, see `group_concat_max_len`.
+/// The server's default for `group_concat_max_len`.
 const LIMIT_DEFAULT: u64 = 1_024;
 const NO_SUCH_TABLE: u16 = 1_146;
-/// What the router says of a write that may have happened or may yet.
+/// The router's error for a write that may have committed, or may still commit.
 const OUTCOME_UNKNOWN: u16 = 9_001;
-/// What a client may be told while connections are killed and the primary moves: deadlock, lock wait, an interrupted query, and what
-/// the router says of lost connections and transactions, a missing primary and a full pool.
+/// Errors allowed while connections are killed and the primary moves: deadlock, lock wait timeout, interrupted query,
+/// and the router's errors for a lost connection or transaction, a missing primary and a full pool.
 const MAY_BE_TOLD: [u16; 12] = [
     1205, 1213, 1317, 1053, 3024, 9001, 9002, 9003, 9004, 9005, 9006, 9009,
 ];
@@ -47,18 +47,18 @@ pub struct Visitors {
     seed: u64,
     log: Log,
     next_tag: Arc<AtomicU64>,
-    /// Every row that is sent has one of its own, so that a row that is written twice is an error and no riddle.
+    /// Gives each inserted row a unique mark, so that a row written twice is clearly an error.
     next_mark: Arc<AtomicU64>,
-    /// Locks of sessions that have left.
+    /// The named locks that sessions held when they disconnected.
     left: Arc<Mutex<VecDeque<u64>>>,
 }
 
-/// How an act ended, where it did not end well.
+/// Why an action did not complete normally.
 enum Trouble {
-    /// The server or the router said so.
+    /// The server or the router returned this error.
     Told(u16, String),
     Wrong(String),
-    /// It is to leave now, without a word.
+    /// The session must disconnect abruptly now.
     Vanish,
 }
 
@@ -73,7 +73,7 @@ impl From<Error> for Trouble {
 
 type VisitResult = Result<(), Trouble>;
 
-/// What a session has and must find again.
+/// The state that a session has created and expects to find again.
 #[derive(Debug, Default)]
 struct Own {
     variable: bool,
@@ -83,17 +83,17 @@ struct Own {
     in_transaction: bool,
 }
 
-/// Rows of a session, by their marks.
+/// The rows that a session has written, by their marks.
 #[derive(Debug, Default)]
 struct Written {
-    /// Those must be there.
+    /// Acknowledged rows, which must exist.
     told: BTreeSet<u64>,
-    /// Those may be there, or come yet.
+    /// Rows with an unknown outcome, which may exist or appear later.
     in_doubt: BTreeSet<u64>,
 }
 
 impl Written {
-    /// The rows of one statement, by how it ended.
+    /// Records the rows of one statement according to its outcome.
     fn ended(&mut self, marks: &[u64], outcome: &Result<(), Error>) {
         match outcome {
             Ok(()) => self.told.extend(marks),
@@ -104,7 +104,7 @@ impl Written {
         }
     }
 
-    /// What is wrong with what was found, if `pending` is written in an open transaction.
+    /// Describes missing or unexpected rows in `found`. `pending` has the rows of the open transaction.
     fn fault(&self, found: &BTreeSet<u64>, pending: &[u64]) -> Option<String> {
         let expected: BTreeSet<u64> = self.told.iter().chain(pending).copied().collect();
         let missing: Vec<_> = expected.difference(found).collect();
@@ -142,7 +142,7 @@ impl Visitors {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sessions one after the other until it is told to stop.
+    /// Runs one session after another until `stopped` is set.
     pub fn come_and_go(
         &self,
         place: u64,
@@ -207,7 +207,7 @@ impl Guest {
             left.push_back(self.tag);
             left.truncate(LEFT_MAX);
         }
-        // The others vanish.
+        // The remaining sessions drop their connection without disconnecting cleanly.
         if self.random.chance(70) {
             let _ = timeout(ACT_TIME_MAX, self.conn.disconnect()).await;
         }
@@ -220,7 +220,7 @@ impl Guest {
             .wrong(format!("session {tag} at port {port} with {own:?}: {what}"));
     }
 
-    /// After an error: what was of the connection is not expected any more. Returns whether the session goes on.
+    /// Handles an error, after which connection state may be lost. Returns whether the session continues.
     async fn bear(&mut self, code: u16, message: &str) -> bool {
         self.visitors.log.error(code);
         if !MAY_BE_TOLD.contains(&code) {
@@ -270,7 +270,7 @@ impl Guest {
         self.visitors.log.count(what);
     }
 
-    /// The only value of the only row.
+    /// Runs a query that returns one row with one value, and returns that value.
     async fn number(&mut self, query: &str) -> Result<Option<u64>, Trouble> {
         let rows: Vec<Option<u64>> = self.conn.query(query).await?;
         match rows[..] {
@@ -320,7 +320,7 @@ impl Guest {
         }
     }
 
-    /// One statement, also after its connection was given to others; some are never closed.
+    /// Executes one prepared statement repeatedly, even after its server connection was reused. Some are never closed.
     async fn execute_often(&mut self) -> VisitResult {
         self.did("prepared statement, executed often");
         let statement = self
@@ -354,7 +354,7 @@ impl Guest {
         let found = self.number("SELECT @mine").await?;
         let is_right = match self.own.variable {
             true => found == Some(self.tag),
-            // It may be there still after an error.
+            // The variable may have survived an error.
             false => found.is_none_or(|found| found == self.tag),
         };
         match is_right {
@@ -410,7 +410,7 @@ impl Guest {
             .await
     }
 
-    /// A row with a mark of its own, and the statement that writes it.
+    /// Returns a new unique mark, and the INSERT for a row with that mark.
     fn new_row(&self) -> (u64, String) {
         let mark = self.visitors.next_mark.fetch_add(1, Ordering::Relaxed);
         let insert = format!(
@@ -463,7 +463,7 @@ impl Guest {
         self.find_rows(&[]).await
     }
 
-    /// Finds what it has written, and nothing else.
+    /// Checks that the session sees the rows that it has written, and no others.
     async fn find_rows(&mut self, pending: &[u64]) -> VisitResult {
         let query = format!("SELECT mark FROM visit WHERE tag = {}", self.tag);
         let found: Vec<u64> = self.conn.query(query).await?;
@@ -481,7 +481,7 @@ impl Guest {
         Ok(())
     }
 
-    /// Whoever has left holds no lock.
+    /// Checks that a disconnected session's named lock has been released, by acquiring it.
     async fn inherit_lock(&mut self) -> VisitResult {
         let Some(tag) = self.visitors.left().pop_front() else {
             return Ok(());
@@ -530,7 +530,7 @@ impl Guest {
             .await
     }
 
-    /// A large answer: read at once, slowly, or not to its end.
+    /// Reads a large result: at once, slowly, or only in part.
     async fn read_much(&mut self) -> VisitResult {
         self.did("large answer");
         let tag = self.tag;

@@ -10,7 +10,7 @@ pub async fn new<DB: Database>() -> anyhow::Result<DB::Connection> {
     Ok(DB::Connection::connect(&std::env::var("DATABASE_URL")?).await?)
 }
 
-/// Each value as a statement without parameters returns it, and then as a parameter.
+/// Tests each value of a type, first as the result of a query without parameters, and then as a bound parameter.
 #[macro_export]
 macro_rules! test_type {
     ($name:ident<$type:ty>($db:ident, $template:literal, $($sql:literal == $value:expr),+ $(,)?)) => {

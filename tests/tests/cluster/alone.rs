@@ -16,7 +16,7 @@ use super::{KEYSPACE, failover::mysqld_pids, finish, more_writes, on_a_cluster, 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn agents_and_mysqlds_come_back_without_coordinators() -> anyhow::Result<()> {
+async fn agents_and_mysqlds_restart_and_serve_while_all_coordinators_are_down() -> anyhow::Result<()> {
     on_a_cluster(go_on_alone).await
 }
 
@@ -51,7 +51,7 @@ async fn go_on_alone(cluster: &LocalCluster) -> anyhow::Result<()> {
     finish(cluster, writers).await
 }
 
-/// One agent after another is killed and started again; its router serves from what stands on its disk, over TLS too.
+/// Kills and restarts each agent in turn. Its router must serve from the routing saved on disk, also over TLS.
 async fn restart_agents(
     cluster: &LocalCluster,
     before: &Overview,
@@ -72,7 +72,7 @@ async fn restart_agents(
     Ok(())
 }
 
-/// The mysqld of one replica is killed, of another its agent and its guard with it: both come back and acknowledge.
+/// Kills a replica's mysqld, then a replica's mysqld with its agent and guard. Each must return and acknowledge.
 async fn bring_replicas_back(
     cluster: &LocalCluster,
     primary: &str,
@@ -104,7 +104,7 @@ async fn bring_replicas_back(
     Ok(())
 }
 
-/// Waits until a tablet has what is acknowledged now, and acknowledges itself.
+/// Waits until a tablet has all writes acknowledged so far, and is a semi-sync replica again.
 async fn follows(cluster: &LocalCluster, alias: &str, writers: &Writers) -> anyhow::Result<()> {
     let ledger = writers.so_far();
     let login = cluster.mysqld(alias).await?;
@@ -121,7 +121,7 @@ async fn follows(cluster: &LocalCluster, alias: &str, writers: &Writers) -> anyh
     eventually_ok("the tablet has caught up", look).await
 }
 
-/// An order is kept a moment after it was carried out.
+/// Waits until each agent has saved its desired state, which happens shortly after it is applied.
 async fn orders_are_kept(cluster: &LocalCluster, overview: &Overview) -> anyhow::Result<()> {
     for agent in overview.agents() {
         let alias = agent.tablet.as_deref().unwrap_or_default();
@@ -134,7 +134,7 @@ async fn orders_are_kept(cluster: &LocalCluster, overview: &Overview) -> anyhow:
     Ok(())
 }
 
-/// The router gets the agent's own certificate: which one it shows matters to nobody here.
+/// Configures router TLS with the agent's own certificate; this test does not verify it.
 fn show_certificate(config: &std::path::Path) -> anyhow::Result<()> {
     let text = fs::read_to_string(config)?;
     let line = |key: &str| {

@@ -14,10 +14,10 @@ use vt_tests::cluster::{
 
 use super::{KEYSPACE, failed_over, more_writes, on_a_cluster, primary, streams, writers};
 
-/// The mistake that is taken back: the writers lose their table.
+/// The mistake that a restore must undo: dropping the writers' table.
 const DROP: &str = "DROP TABLE acknowledged_write";
 
-/// Runs the words of `line` and then `more`, and reads the answer.
+/// Runs `vtctl` with the words of `line` followed by `more`, and parses its JSON output.
 pub async fn ask(cluster: &LocalCluster, line: &str, more: &[&str]) -> anyhow::Result<Value> {
     let words: Vec<&str> = line
         .split(' ')
@@ -42,7 +42,7 @@ pub async fn sql(cluster: &LocalCluster, keyspace: &str, text: &str) -> anyhow::
         .await
 }
 
-/// Adds a store and makes a backup. Returns the store's place and key as arguments.
+/// Adds a store and makes a backup. Returns the store's location and key as `vtctl` arguments.
 pub async fn back_up(cluster: &LocalCluster) -> anyhow::Result<String> {
     let store = add_store(cluster).await?;
     let backup = ask(cluster, "backup create", &[]).await?;
@@ -80,7 +80,7 @@ pub async fn kill_primary(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 pub async fn restore_a_dropped_table(cluster: &LocalCluster) -> anyhow::Result<()> {
-    // The same failover shows a stream's way through it, so that the gate needs no cluster more.
+    // This failover also tests a binlog stream, so that `make test` needs no extra cluster for that.
     let mut reader = streams::follow(cluster).await?;
     let writers = writers(cluster).await?;
     back_up(cluster).await?;
@@ -110,7 +110,7 @@ pub async fn restore_a_dropped_table(cluster: &LocalCluster) -> anyhow::Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=restore"]
-async fn a_tablet_and_a_whole_set_start_again_from_the_store() -> anyhow::Result<()> {
+async fn a_tablet_and_a_whole_replica_set_are_restored_from_the_store() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
         back_up(cluster).await?;
@@ -149,13 +149,13 @@ async fn a_tablet_and_a_whole_set_start_again_from_the_store() -> anyhow::Result
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=restore"]
-async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
+async fn the_cluster_is_restored_after_all_hosts_are_wiped() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
         let store = back_up(cluster).await?;
         more_writes(&writing).await?;
         let ledger = writing.finish().await;
-        // A plan waits until the archive has everything.
+        // A restore's dry run waits until the archive has all transactions.
         ask(
             cluster,
             "restore keyspace commerce --as none --dry-run",
@@ -194,12 +194,12 @@ async fn all_hosts_are_wiped_and_everything_comes_back() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=restore"]
-async fn a_gtid_is_reached_exactly_after_the_store_has_hung() -> anyhow::Result<()> {
+async fn a_restore_stops_exactly_at_a_gtid_after_the_store_has_hung() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let writing = writers(cluster).await?;
         back_up(cluster).await?;
         writing.slow_down();
-        // Whoever opens a pipe without a writer hangs, as on a dead NFS mount.
+        // Opening a FIFO that has no writer blocks, as on a dead NFS mount.
         let [marker, aside] = ["store/store.json", "store.json"].map(|it| cluster.dir().join(it));
         fs::rename(&marker, &aside)?;
         nix::unistd::mkfifo(&marker, nix::sys::stat::Mode::S_IRWXU)?;
@@ -251,7 +251,7 @@ async fn delete_all_rows(cluster: &LocalCluster) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=restore"]
-async fn a_keyspace_on_two_replica_sets_comes_back_whole() -> anyhow::Result<()> {
+async fn a_keyspace_on_two_replica_sets_is_restored_completely() -> anyhow::Result<()> {
     let cluster = &LocalCluster::up(Shape::TwoSets).await?;
     let played = async {
         let create = format!(

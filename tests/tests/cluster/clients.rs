@@ -1,4 +1,4 @@
-//! Runs the checks of `tests/clients`, with other people's MySQL clients, against a router.
+//! Runs the checks of `tests/clients`, with third-party MySQL clients, against a router.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::{CLIENTS_TIMEOUT, KEYSPACE, succeeds};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn other_peoples_clients_are_served() -> anyhow::Result<()> {
+async fn third_party_mysql_clients_work_through_a_router() -> anyhow::Result<()> {
     super::on_a_cluster(serve_clients).await
 }
 

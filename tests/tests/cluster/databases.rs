@@ -12,7 +12,7 @@ use vt_tests::cluster::{
 
 use super::{KEYSPACE, primary};
 
-/// 0 where it succeeds.
+/// Runs `sql` and returns its MySQL error code, or 0 if it succeeds.
 async fn code(session: &mut Conn, sql: &str) -> anyhow::Result<u16> {
     match session.query_drop(sql).await {
         Ok(()) => Ok(0),

@@ -11,7 +11,7 @@ use super::{KEYSPACE, REPLICA_SET, failed_over, finish, more_writes, primary, wr
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn writes_go_on_while_the_disk_of_the_primary_is_bad() -> anyhow::Result<()> {
+async fn writes_continue_while_the_primarys_disk_is_full_or_stalled() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::up_on_disks().await?;
     let result = spoil_disks(&mut cluster).await;
     if let Err(error) = &result {
@@ -48,7 +48,7 @@ async fn spoil_disks(cluster: &mut LocalCluster) -> anyhow::Result<()> {
     finish(cluster, writers).await
 }
 
-/// Where one of two ackers is missing, nobody is left to acknowledge what another primary writes.
+/// Both ackers are needed: with only one, no replica would be left to acknowledge a new primary's writes.
 fn has_all_ackers(overview: &Overview) -> bool {
     let set = overview.replica_set.as_ref();
     overview.is_whole() && set.is_some_and(|set| set.ackers.len() == TABLETS - 1)

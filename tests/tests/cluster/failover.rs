@@ -34,7 +34,7 @@ pub async fn come_up(cluster: &LocalCluster) -> anyhow::Result<()> {
         );
     }
 
-    // What is up stays as it is.
+    // `local up` leaves running processes untouched.
     let again = cluster.heal().await?;
     ensure!(again.processes == overview.processes, "{again:#?}");
 
@@ -76,7 +76,7 @@ pub async fn kill_host(cluster: &LocalCluster) -> anyhow::Result<()> {
     let before = cluster.overview().await?;
     let (alias, epoch) = primary(&before);
     let host = before.agent(&alias);
-    // Clients of the router that dies with its host have to go elsewhere; these have.
+    // Use only the other routers, as clients of the router that dies with its host would have to.
     let mut routers = cluster.routers().await?;
     routers.retain(|router| !host.serves.ends_with(&format!(":{}", router.port)));
     let writers = writers_on(&routers).await?;
@@ -92,7 +92,7 @@ pub async fn kill_host(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 pub async fn kill_leader(cluster: &LocalCluster) -> anyhow::Result<()> {
     let writers = writers(cluster).await?;
-    // Once before the leader can have heard of the exit, once as soon as it shows that it has.
+    // Test twice: before the leader can know that mysqld has exited, and as soon as it shows that it knows.
     for has_begun in [false, true] {
         let before = cluster.overview().await?;
         let (alias, epoch) = primary(&before);
@@ -105,7 +105,7 @@ pub async fn kill_leader(cluster: &LocalCluster) -> anyhow::Result<()> {
             cluster.wait("the begin of a failover", begun).await?;
         }
         kill_now(leader.pid)?;
-        // The next leader may also let the same primary start again: then it is another life of mysqld.
+        // The next leader may also restart the same primary, which then has a new mysqld pid.
         let goes_on = |now: &Overview| {
             let is_another = |alias: &str| now.agent(alias).mysqld_pid != killed;
             now.serving_primary().is_some_and(is_another)
@@ -120,11 +120,11 @@ pub async fn kill_leader(cluster: &LocalCluster) -> anyhow::Result<()> {
 pub async fn kill_next_leader(cluster: &LocalCluster) -> anyhow::Result<()> {
     let leader = cluster.cluster().await?.leader_id;
     let before = cluster.overview().await?;
-    // vtctl asks the first one first, and would wait for it.
+    // Avoid coordinator 1: vtctl contacts it first, and would wait while it is paused.
     let next = if leader == 3 { 2 } else { 3 };
     let pid = before.coordinators().nth(next as usize - 1);
     let pid = pid.context("the next leader")?.pid;
-    // What it is told now ends with it.
+    // Pause the next leader, so that the messages sent to it now are lost when it is killed.
     signal(pid, Signal::SIGSTOP)?;
     let to = next.to_string();
     let transfer = ["coordinator", "transfer", "--to", &to];
@@ -192,7 +192,7 @@ pub fn mysqld_pids(overview: &Overview) -> Vec<Option<i32>> {
     overview.agents().map(|agent| agent.mysqld_pid).collect()
 }
 
-/// The last change of the primary is explained, with each of its phases.
+/// Checks that `vtctl why` explains the last change of primary, with each of its phases.
 async fn explained(cluster: &LocalCluster, from: &str) -> anyhow::Result<()> {
     let why = cluster.vtctl(&["why", REPLICA_SET, "-o", "json"]).await?;
     let why: serde_json::Value = serde_json::from_str(&why)?;
@@ -210,8 +210,8 @@ async fn explained(cluster: &LocalCluster, from: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A replica that has just joined may lag; then the switchover is refused or taken back, unnoticed as well, and asked for
-/// again.
+/// Runs a switchover. If a replica that has just joined lags, it is refused or rolled back, also without affecting
+/// clients, and is retried.
 pub async fn hand_over(cluster: &LocalCluster) -> anyhow::Result<()> {
     eventually("a switchover is accepted", async || {
         match cluster

@@ -17,18 +17,18 @@ mod stage;
 
 use stage::Stage;
 
-/// Set in the namespaces for network and mounts that the test makes for its packet filters and filesystems.
+/// Set once the test runs inside the network and mount namespaces that it creates for packet filters and filesystems.
 const INSIDE: &str = "VT_FAULTS_INSIDE";
 
 type Done = anyhow::Result<()>;
 
 struct Fault {
     name: &'static str,
-    /// Causes it, calls [`Stage::is_told`], and takes back what `vtctl local up` does not mend.
+    /// Injects the fault, calls [`Stage::is_told`], and undoes whatever `vtctl local up` does not repair.
     play: for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = Done> + 'a>>,
-    /// `vtctl doctor` has at least these.
+    /// The findings that `vtctl doctor` must report; it may report more.
     findings: &'static str,
-    /// At least these fire, and no others that page.
+    /// The alerts that must fire. No other paging alert may fire.
     alerts: &'static str,
 }
 
@@ -43,7 +43,7 @@ macro_rules! faults {
     };
 }
 
-/// Those that leave something behind for good come last.
+/// Faults with permanent effects come last.
 const FAULTS: &[Fault] = faults! {
     servers::planned_work: "not-backed-up held drained", "";
     servers::nobody_to_hand_over_to: "blocked", "FailoverBlocked";
@@ -80,7 +80,7 @@ const FAULTS: &[Fault] = faults! {
     backups::segments_removed: "restore-gap", "ArchiveBroken";
 };
 
-/// Findings that take hours, shards, workflows, or another release of MySQL or of the agent, and the tests that cause them.
+/// Findings that need hours, shards, workflows, or another MySQL or agent release, and the tests that cover them.
 const ELSEWHERE: &[(FindingId, &str)] = &[
     (FindingId::Dns, "tests/movement/scenarios/operations.py"),
     (
@@ -131,7 +131,7 @@ const ELSEWHERE: &[(FindingId, &str)] = &[
 ];
 
 #[test]
-fn every_finding_and_every_alert_has_its_fault() -> Done {
+fn every_finding_and_every_alert_is_caused_by_a_tested_fault() -> Done {
     let has = |words: fn(&Fault) -> &str, word: &str| {
         FAULTS
             .iter()
@@ -157,7 +157,7 @@ fn every_finding_and_every_alert_has_its_fault() -> Done {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=findings"]
-async fn each_fault_is_told() -> Done {
+async fn each_fault_produces_its_findings_and_alerts() -> Done {
     if env::var_os(INSIDE).is_none() {
         let mut inside = Command::new("unshare");
         inside.args([
@@ -176,7 +176,7 @@ async fn each_fault_is_told() -> Done {
             "--ignored",
             "--nocapture",
             "--exact",
-            "faults::each_fault_is_told",
+            "faults::each_fault_produces_its_findings_and_alerts",
         ]);
         ensure!(inside.status().await?.success(), "see above");
         return Ok(());

@@ -18,30 +18,30 @@ use super::primary;
 const PASSWORD: &str = "it's a \\ Secret-1";
 const WITH_GTIDS: [&str; 2] = ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
 const SHOP: &str = "oldshop";
-/// `tick` has no key, so that a row that is applied twice would stay.
+/// `tick` has no key, so a row that is applied twice would show up as a duplicate.
 const CONTENTS: &str = "SELECT CONCAT_WS(' ', (SELECT COUNT(*) FROM oldshop.tick), (SELECT SUM(n) FROM oldshop.tick), \
     (SELECT GROUP_CONCAT(name ORDER BY id) FROM oldshop.customer), (SELECT COUNT(*) FROM oldshop.later), (SELECT COUNT(*) FROM oldshop.beat))";
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn a_set_follows_from_a_clone() -> anyhow::Result<()> {
+async fn a_replica_set_replicates_from_an_external_server_after_a_clone() -> anyhow::Result<()> {
     moves_in(&WITH_GTIDS, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn a_set_follows_from_a_dump() -> anyhow::Result<()> {
+async fn a_replica_set_replicates_from_an_external_server_after_a_dump() -> anyhow::Result<()> {
     moves_in(&WITH_GTIDS, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn a_set_follows_a_server_without_gtids() -> anyhow::Result<()> {
+async fn a_replica_set_replicates_from_an_external_server_without_gtids() -> anyhow::Result<()> {
     moves_in(&["--gtid-mode=OFF"], true).await
 }
 
 async fn moves_in(options: &[&str], by_dump: bool) -> anyhow::Result<()> {
-    // As on a server with default settings.
+    // Enable performance_schema, as on a server with default settings.
     let options = [options, &["--performance-schema=ON"]].concat();
     let (cluster, old) = (
         LocalCluster::up(Shape::OneSet).await?,

@@ -14,10 +14,10 @@ use super::{
     sharding, succeeds, users,
 };
 
-/// Python packages are fetched at first.
+/// Long, because the first run downloads Python packages.
 const MOVEMENT_TIMEOUT: Duration = Duration::from_secs(280);
 
-/// A test for each scenario.
+/// Defines one test for each scenario.
 macro_rules! scenarios {
     ($play:ident: $($name:ident => $scenario:expr,)*) => {
         $(
@@ -79,7 +79,7 @@ mod two_sets {
         on_shared_cluster(Shape::TwoSets, scenario).await
     }
 
-    /// Plays scenarios of `tests/movement/run`, which `make long SUITE=movement` plays all of.
+    /// Runs some scenarios of `tests/movement/run`. `make long SUITE=movement` runs all of them.
     async fn movement(cluster: &LocalCluster, numbers: &[&str]) -> anyhow::Result<()> {
         let mut run = Command::new("movement/run");
         succeeds(

@@ -14,12 +14,12 @@ use vt_tidy::root;
 
 use super::{KEYSPACE, databases, on_a_cluster, primary};
 
-/// Without a key, so that a row that is loaded twice would stay.
+/// The rows of the dumped table. It has no key, so a row that is loaded twice would show up as a duplicate.
 const ROWS: u64 = 24_000;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> anyhow::Result<()> {
+async fn dumps_are_imported_completely_despite_interruptions_and_the_console_works() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
         sharded(cluster).await.context("a sharded keyspace")?;
@@ -28,7 +28,7 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
         interrupted(cluster)
             .await
             .context("an interrupted import")?;
-        // By now the cluster has shards and a failover to show.
+        // The cluster now has shards and a failover for the console to show.
         super::on_call::sees_and_acts(cluster).await
     })
     .await
@@ -36,7 +36,7 @@ async fn dumps_come_whole_through_interruptions_and_the_console_shows_it() -> an
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn late_replicas_events_and_databases_are_seen_to() -> anyhow::Result<()> {
+async fn imports_pause_for_lagging_replicas_and_events_and_create_database_work() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         paused(cluster).await.context("a late replica")?;
         databases::import_events(cluster).await.context("events")?;
@@ -174,7 +174,7 @@ async fn sharded(cluster: &LocalCluster) -> anyhow::Result<()> {
     empty_tables(cluster).await
 }
 
-/// An empty table needs its entry in the vschema, and its sequence a first number.
+/// Even an empty table needs a vschema entry, and its sequence needs a starting value.
 async fn empty_tables(cluster: &LocalCluster) -> anyhow::Result<()> {
     let file = cluster.dir().join("empty.sql").display().to_string();
     fs::write(
@@ -197,7 +197,7 @@ async fn empty_tables(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Each statement here gives other rows if it is moved.
+/// A script whose resulting rows change if any statement is reordered.
 const SCRIPT: &str = "CREATE DATABASE old COLLATE utf8mb4_bin; USE old;
     CREATE TABLE recipe (id INT AUTO_INCREMENT PRIMARY KEY, title VARCHAR(3));
     CREATE TABLE search (id INT, words TEXT, FOREIGN KEY (id) REFERENCES recipe (id) ON DELETE CASCADE);
@@ -262,7 +262,7 @@ async fn myisam(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A replica that cannot apply holds the rows back, and gets them all afterwards.
+/// A replica whose applier is blocked pauses the import, and gets all rows afterwards.
 async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
     let overview = cluster.overview().await?;
     let first = primary(&overview).0;
@@ -299,7 +299,7 @@ async fn paused(cluster: &LocalCluster) -> anyhow::Result<()> {
     let count = async || ask(cluster, KEYSPACE, "SELECT COUNT(*) FROM paused").await;
     let release = async {
         eventually("the table is made", async || count().await.is_ok()).await?;
-        // Time for a loader that would not pause; one that does passes however slow the machine is.
+        // Give a loader that fails to pause time to load rows. A correct one passes however slow the machine is.
         tokio::time::sleep(Duration::from_secs(2)).await;
         ensure!(
             count().await? == "0",

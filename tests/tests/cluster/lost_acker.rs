@@ -14,7 +14,7 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers, wr
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_lost_acker_leaves_and_the_primary_that_dies_later_has_a_successor() -> anyhow::Result<()>
+async fn a_lost_acker_is_removed_so_that_a_later_failover_succeeds() -> anyhow::Result<()>
 {
     on_a_cluster(lose_an_acker).await
 }
@@ -29,7 +29,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
     let before = cluster.overview().await?;
     let (first, epoch) = primary(&before);
     let lost = ackers(&before).into_iter().next().context("an acker")?;
-    // Without its dictionary mysqld ends at each start, and its agent says so.
+    // Without its data dictionary, mysqld exits at every start, and its agent reports that.
     let process = before.agent(&lost);
     let data_dir = cluster.dir().join("data").join(&lost);
     let (dictionary, aside) = (
@@ -57,7 +57,7 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
     more_writes(&writers).await?;
 
     fs::rename(&aside, &dictionary)?;
-    // It waits long between two starts by now; an agent that begins anew does not.
+    // By now the agent waits long between starts of mysqld; restarting the agent resets that back-off.
     kill_now(process.pid)?;
     cluster.heal().await?;
     let all = |overview: &Overview| ackers(overview).contains(&lost);
@@ -67,15 +67,15 @@ async fn lose_an_acker(cluster: &LocalCluster) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_lost_host_leaves_the_ackers_and_the_primary_that_dies_later_has_a_successor()
+async fn a_lost_host_is_removed_from_the_ackers_so_that_a_later_failover_succeeds()
 -> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, false).await).await
 }
 
-/// Nobody but the primary can prove that this mysqld acknowledges nothing.
+/// Only the primary can prove that this mysqld no longer acknowledges writes.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_mysqld_without_an_agent_that_answers_is_locked_out() -> anyhow::Result<()> {
+async fn a_running_mysqld_whose_agent_is_unresponsive_is_locked_out() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| lose_a_host(cluster, true).await).await
 }
 
@@ -84,7 +84,7 @@ async fn lose_a_host(cluster: &LocalCluster, is_alive: bool) -> anyhow::Result<(
     let (first, epoch) = primary(&before);
     let lost = ackers(&before).into_iter().next().context("an acker")?;
     let host = before.agent(&lost).clone();
-    // Clients of the router that is lost with its host have to go elsewhere; these have.
+    // Use only the other routers, as clients of the router that is lost with its host would have to.
     let mut routers = cluster.routers().await?;
     routers.retain(|router| !host.serves.ends_with(&format!(":{}", router.port)));
     let writers = writers_on(&routers).await?;

@@ -14,11 +14,11 @@ use super::{ASK_AGAIN, KEYSPACE, failed_over, on_a_cluster, primary};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn what_was_cut_off_a_former_primary_is_shown_and_forgotten() -> anyhow::Result<()> {
+async fn a_former_primarys_lost_transactions_can_be_shown_and_deleted() -> anyhow::Result<()> {
     on_a_cluster(lose_and_look).await
 }
 
-/// One of many types, and one that is compressed.
+/// The transactions to lose: one with many column types, and one that is compressed.
 const LOST: [&str; 2] = [
     "START TRANSACTION; \
      INSERT INTO things VALUES (4, 'vier', 2.50, '2026-01-02 03:04:05.6', X'00FF', '{\"a\": [1, null]}', -7), \
@@ -33,7 +33,7 @@ async fn lose_and_look(cluster: &LocalCluster) -> anyhow::Result<()> {
     look(cluster, &lose_and_return(cluster).await?).await
 }
 
-/// Returns the former primary, which is back and keeps what it had to give up.
+/// Loses transactions in a failover. Returns the former primary, which has rejoined and saved those transactions.
 pub async fn lose_and_return(cluster: &LocalCluster) -> anyhow::Result<String> {
     let before = cluster.overview().await?;
     let (first, epoch) = primary(&before);
@@ -45,7 +45,7 @@ pub async fn lose_and_return(cluster: &LocalCluster) -> anyhow::Result<String> {
     connection.query_drop(rows).await?;
     lose(cluster, &before, &first).await?;
 
-    // Its own agent sleeps until another is primary: it would start mysqld again, and all would be acknowledged.
+    // The old primary's agent stays paused until the failover: it would restart mysqld, and nothing would be lost.
     let others = before
         .agents()
         .filter(|it| it.tablet.as_ref() != Some(&first));
@@ -59,7 +59,7 @@ pub async fn lose_and_return(cluster: &LocalCluster) -> anyhow::Result<String> {
     Ok(first)
 }
 
-/// The primary dies with transactions that no other host has, and nobody does anything about it yet.
+/// Kills the primary while it has transactions that no other host has. Agents are paused, so no failover starts yet.
 async fn lose(cluster: &LocalCluster, before: &Overview, first: &str) -> anyhow::Result<()> {
     for agent in before.agents() {
         signal(agent.pid, Signal::SIGSTOP)?;
@@ -74,7 +74,7 @@ async fn lose(cluster: &LocalCluster, before: &Overview, first: &str) -> anyhow:
     let mut position = binary_log_end(&mut observer).await?;
     for lost in LOST {
         let mut writer = Conn::new(cluster.admin(first, KEYSPACE)?).await?;
-        // It ends with the server.
+        // The write blocks until the server is killed.
         tokio::spawn(async move { writer.query_drop(lost).await });
         let deadline = tokio::time::Instant::now() + PATIENCE;
         while binary_log_end(&mut observer).await? == position {
@@ -92,7 +92,7 @@ async fn binary_log_end(connection: &mut Conn) -> anyhow::Result<u64> {
         .context("a position in the binary log")
 }
 
-/// The changes as they were written, by the names and the numbers of their columns.
+/// The expected row changes, keyed both by column name and by column number.
 fn expected() -> [Value; 2] {
     let row = |values: [Value; 7]| {
         let names = ["id", "name", "price", "made", "bytes", "note", "small"];
@@ -153,7 +153,7 @@ async fn look(cluster: &LocalCluster, first: &str) -> anyhow::Result<()> {
         "{shown:#}"
     );
 
-    // A part, and what it lacks.
+    // Limited output must say how much it omits.
     let part = [&show[..], &["--transactions", "1", "--rows", "1"]].concat();
     let part = cluster.vtctl(&part).await?;
     for words in [
@@ -183,7 +183,7 @@ async fn look(cluster: &LocalCluster, first: &str) -> anyhow::Result<()> {
         events.contains("lost.forget") && events.contains(&gtids),
         "{events}"
     );
-    // What users wrote stands in no log.
+    // User data must not appear in any log.
     let logs = std::fs::read_dir(cluster.dir().join("log"))?;
     for log in logs {
         let log = std::fs::read_to_string(log?.path())?;

@@ -42,14 +42,14 @@ mod workflows;
 
 const KEYSPACE: &str = "commerce";
 const WRITERS_PER_ROUTER: usize = 2;
-/// Writes that must be seen before something is killed, and after it was.
+/// The number of writes that must succeed before a process is killed, and again afterwards.
 const WRITES_BETWEEN: usize = 50;
-/// Between two requests that came too early.
+/// The pause before a request that came too early is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
-/// Other people's clients are fetched by their package managers at first.
+/// Long, because the first run downloads the third-party clients with their package managers.
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Plays a scenario on a cluster of its own, with a keyspace. Only long suites may: see [`gate`].
+/// Runs a scenario on a new cluster with a keyspace. Only long suites may do this: see [`gate`].
 async fn on_a_cluster(
     scenario: impl AsyncFnOnce(&LocalCluster) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -77,7 +77,7 @@ async fn writers_on(routers: &[Login]) -> anyhow::Result<Writers> {
     Ok(writers)
 }
 
-/// Waits until writes go on.
+/// Waits until more writes have been acknowledged.
 async fn more_writes(writers: &Writers) -> anyhow::Result<()> {
     let went_on = writers.go_on(WRITES_BETWEEN, PATIENCE).await;
     let ledger = writers.so_far();
@@ -90,7 +90,7 @@ async fn more_writes(writers: &Writers) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the writers and looks for everything that they were promised.
+/// Stops the writers, and checks that every acknowledged write exists.
 async fn finish(cluster: &LocalCluster, writers: Writers) -> anyhow::Result<()> {
     more_writes(&writers).await?;
     let ledger = writers.finish().await;
@@ -111,14 +111,14 @@ fn primary(overview: &Overview) -> (String, u64) {
     (alias.to_owned(), overview.epoch())
 }
 
-/// A primary of a later epoch serves.
+/// Waits until a primary of an epoch after `before` serves.
 async fn failed_over(cluster: &LocalCluster, before: u64) -> anyhow::Result<Overview> {
     let is_later =
         |overview: &Overview| overview.epoch() > before && overview.serving_primary().is_some();
     cluster.wait("a primary of a later epoch", is_later).await
 }
 
-/// Runs a script to its end, and tells what it said where it fails.
+/// Runs a script to its end. If it fails, the error includes its output.
 async fn succeeds(script: &mut Command, limit: Duration) -> anyhow::Result<()> {
     let running = script.stdin(Stdio::null()).kill_on_drop(true).output();
     let output = tokio::time::timeout(limit, running).await;

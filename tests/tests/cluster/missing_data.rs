@@ -14,7 +14,7 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn data_that_are_missing_come_back_or_are_given_up() -> anyhow::Result<()> {
+async fn a_tablet_with_missing_data_waits_until_it_returns_or_an_operator_gives_it_up() -> anyhow::Result<()> {
     on_a_cluster(miss_data).await
 }
 
@@ -50,10 +50,10 @@ async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {
     finish(cluster, writers).await
 }
 
-/// Copies wait for commits of their donor, and these for acknowledgements that nobody can give before it is copied.
+/// A clone waits for its donor's commits, which wait for acknowledgements that no replica can give until it is cloned.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn replicas_that_lost_their_data_are_copied_though_commits_wait() -> anyhow::Result<()> {
+async fn replicas_that_lost_their_data_are_cloned_although_commits_wait_for_acks() -> anyhow::Result<()> {
     on_a_cluster(lose_all_replicas).await
 }
 
@@ -63,7 +63,7 @@ async fn lose_all_replicas(cluster: &LocalCluster) -> anyhow::Result<()> {
     let (alias, _) = primary(&before);
     let mut admin = Conn::new(cluster.admin(&alias, "mysql")?).await?;
     admin.query_drop("FLUSH BINARY LOGS").await?;
-    // Replicas read the new one by then. The server compares whole seconds.
+    // Wait until replicas read the new binary log, and over a second, since PURGE compares whole seconds.
     more_writes(&writers).await?;
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     admin.query_drop("PURGE BINARY LOGS BEFORE NOW()").await?;

@@ -19,7 +19,7 @@ use vt_tidy::root;
 
 use super::{ASK_AGAIN, CLIENTS_TIMEOUT, KEYSPACE, primary};
 
-/// `about` is empty for all findings.
+/// Waits until `vtctl doctor` prints `words`. An empty `about` selects all findings.
 pub async fn until_doctor_says(
     cluster: &LocalCluster,
     about: &str,
@@ -67,9 +67,9 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
     let mut forgotten = router.connect(Some(KEYSPACE)).await?;
     blockers_are_named(cluster, &router).await?;
     forgotten.query_drop("BEGIN").await?;
-    // The browser looks for this text, and ends this session.
+    // The browser test looks for this statement's text, and kills this session.
     let waiting = tokio::spawn(async move {
-        // An interrupted SLEEP is no error, so the next statement tells.
+        // An interrupted SLEEP returns no error, so the next statement shows whether the session was killed.
         let sleep = "SELECT 'a literal', SLEEP(600)";
         forgotten.query_drop(sleep).await?;
         forgotten.query_drop("DO 1").await
@@ -88,7 +88,7 @@ pub async fn sees_and_acts(cluster: &LocalCluster) -> anyhow::Result<()> {
         timeout(PATIENCE, waiting).await??.is_err(),
         "the session has ended"
     );
-    // The leader gives the same answer for a second, and the browser has just asked.
+    // Retry, because the leader caches its answer for a second and the browser has just requested it.
     eventually_ok("top has the statement that has ended", async || {
         let top = cluster.vtctl(&["top"]).await?;
         ensure!(

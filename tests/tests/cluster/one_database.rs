@@ -51,7 +51,7 @@ pub async fn behaves_as_one_database(cluster: &LocalCluster) -> anyhow::Result<(
     upserts_of_new_values_do_not_deadlock(&routers).await
 }
 
-/// The script has left the table `person`, whose name has a consistent lookup.
+/// Tests concurrent upserts of one value in the script's table `person`, whose `name` has a consistent lookup vindex.
 async fn upserts_of_one_value_take_turns(routers: &[Login]) -> anyhow::Result<()> {
     let mut session = routers[0].connect(Some(SHARDED)).await?;
     let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
@@ -102,7 +102,7 @@ async fn snapshots_find_rows_by_old_values(routers: &[Login]) -> anyhow::Result<
     Ok(reader.query_drop("COMMIT").await?)
 }
 
-/// A locked table has its newest rows, and any other those of the snapshot: so the answers show which tables a clause locks.
+/// A locking read returns the newest rows and any other read the snapshot, so results show which tables a clause locks.
 async fn locks_reach_the_same_tables(routers: &[Login]) -> anyhow::Result<()> {
     const FORMS: [&str; 12] = [
         "{a} UNION {b} FOR UPDATE",
@@ -159,7 +159,7 @@ async fn locks_reach_the_same_tables(routers: &[Login]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// New rows at the end of the table, which would deadlock on gap locks. Two sessions at a time have the same id and different names.
+/// Appends new rows, where gap locks would deadlock. Each pair of sessions uses the same id with different names.
 async fn upserts_of_new_values_do_not_deadlock(routers: &[Login]) -> anyhow::Result<()> {
     let (barrier, mut tasks) = (Arc::new(Barrier::new(SESSIONS)), JoinSet::new());
     for (number, router) in routers.iter().cycle().take(SESSIONS).enumerate() {
@@ -237,7 +237,7 @@ async fn outcomes(session: &mut Conn, sql: &str) -> anyhow::Result<Outcomes> {
         let mut result = session.query_iter(sql).await?;
         let mut all = Vec::new();
         loop {
-            // The count of ALTER depends on how the server runs it, and SET with a subquery runs as SELECT ... INTO.
+            // Skip the row count for ALTER (it varies by algorithm) and SET (with a subquery it is a SELECT ... INTO).
             let has_count = result.columns_ref().is_empty()
                 && !sql.starts_with("ALTER")
                 && !sql.starts_with("SET");

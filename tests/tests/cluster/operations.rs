@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 use vt_tests::cluster::local::bin_dir;
 
-/// Also where Prometheus has no series before that event, and none any more of agents that are gone.
+/// Alerts must also fire if Prometheus has no series before the event, or no longer has any for agents that are gone.
 #[test]
-fn alerts_are_fired_by_the_first_event() {
+fn alerts_fire_on_the_first_occurrence_of_an_event() {
     let output = Command::new("promtool")
         .args(["test", "rules", "alerts/first_event.yml"])
         .output()
@@ -18,7 +18,7 @@ fn alerts_are_fired_by_the_first_event() {
 
 #[test]
 #[ignore = "make long SUITE=clusters"]
-fn what_operators_are_told_works_as_written() -> anyhow::Result<()> {
+fn the_manuals_coordinator_procedures_work_as_written() -> anyhow::Result<()> {
     let output = Command::new("scripts/operations-test")
         .env("VT_BIN_DIR", bin_dir()?)
         .stdin(Stdio::null())

@@ -6,7 +6,7 @@ use vt_tests::cluster::local::{LocalCluster, REPLICA_SET, kill_now};
 
 use super::{failed_over, finish, more_writes, primary, writers};
 
-/// For how many acknowledgements the primary waits.
+/// The number of acknowledgements that the primary waits for.
 async fn acks(cluster: &LocalCluster) -> anyhow::Result<u32> {
     let overview = cluster.overview().await?;
     let login = cluster.mysqld(&primary(&overview).0).await?;
@@ -25,7 +25,7 @@ pub async fn change_the_policy(cluster: &LocalCluster) -> anyhow::Result<()> {
     let said = change(&["--acks", "2"]).await?;
     ensure!(said.contains("2 acks"), "{said}");
     ensure!(acks(cluster).await? == 2);
-    // Nobody could acknowledge from elsewhere: all live in one cell.
+    // A cross-cell policy is refused, because all tablets are in one cell.
     match change(&["--cross-cell"]).await {
         Ok(said) => bail!("it should be refused: {said}"),
         Err(refused) => {

@@ -1,4 +1,4 @@
-//! vtctl verifies a router by the cluster's CA, and refuses one that the CA which it is given has not signed.
+//! vtctl verifies a router's certificate against the cluster's CA, and refuses one that the given CA has not signed.
 
 use anyhow::{Context as _, ensure};
 use vt_tests::cluster::local::LocalCluster;

@@ -5,12 +5,12 @@ use anyhow::ensure;
 use vt_tests::{cluster::local::LocalCluster, router_soak};
 
 const SEED: u64 = 1;
-/// Long enough for some hundred sessions. What grows only shows in an hour.
+/// Long enough for a few hundred sessions. Resource growth would show only in a run of an hour.
 const SECONDS: u64 = 20;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn no_session_sees_anything_of_another() -> anyhow::Result<()> {
+async fn no_session_sees_the_state_of_another_session() -> anyhow::Result<()> {
     super::on_a_cluster(live_together).await
 }
 

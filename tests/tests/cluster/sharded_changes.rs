@@ -32,7 +32,7 @@ const VSCHEMA: &str = r#"{"sharded": true,
 const COLUMNS: &str = "(id BIGINT AUTO_INCREMENT PRIMARY KEY, tenant INT, name VARCHAR(20))";
 
 pub async fn stays_right(cluster: &LocalCluster) -> anyhow::Result<()> {
-    // The last shard has the counters, so they are on the set whose primary is killed.
+    // The last shard holds the sequence counters, so they are on the set whose primary is killed.
     create(cluster, OLD, &[SECOND_SET, REPLICA_SET], VSCHEMA).await?;
     let routers = cluster.routers().await?;
     old_tables_are_findings(cluster, routers.first().context("a router")?).await?;
@@ -49,7 +49,7 @@ pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     .await?;
     let routers = cluster.routers().await?;
     let router = routers.first().context("a router")?;
-    // `make long SUITE=judge-router` asks for more.
+    // `make long SUITE=judge-router` runs more steps.
     let steps = std::env::var("VT_JUDGE_STEPS").map_or(Ok(90), |it| it.parse())?;
     let seed = std::env::var("VT_JUDGE_SEED").map_or(Ok(1), |it| it.parse())?;
     let report = schema::compare(&router.options(None), seed, steps).await?;
@@ -61,7 +61,7 @@ pub async fn generated_changes(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Statements in chosen shards are not checked, as none were in earlier versions.
+/// Statements sent to an explicit shard skip the checks, so they can create tables as earlier versions did.
 async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyhow::Result<()> {
     let mut session = router.connect(Some(OLD)).await?;
     session
@@ -108,7 +108,7 @@ async fn old_tables_are_findings(cluster: &LocalCluster, router: &Login) -> anyh
     Ok(())
 }
 
-/// Sessions take ids from all routers while the primary with the counter is killed.
+/// Sessions take sequence ids through all routers while the primary that holds the counter is killed.
 async fn no_id_is_given_twice(cluster: &LocalCluster, routers: &[Login]) -> anyhow::Result<()> {
     let (count, is_over) = (
         Arc::new(AtomicUsize::new(0)),

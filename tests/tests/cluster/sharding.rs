@@ -14,7 +14,7 @@ use vt_tests::cluster::{
 use super::KEYSPACE;
 
 const SHARDED: &str = "spread";
-/// Not sharded, on the first replica set.
+/// An unsharded keyspace on the first replica set.
 const OFFICE: &str = "office";
 const NOT_SUPPORTED: u16 = 1235;
 const VSCHEMA: &str = r#"{
@@ -33,7 +33,7 @@ const TABLES: &str = "CREATE TABLE buyer (id BIGINT PRIMARY KEY, name VARCHAR(20
      CREATE TABLE sale (id INT, buyer_id BIGINT, total DECIMAL(8, 2), made DATE, PRIMARY KEY (id, buyer_id)); \
      CREATE TABLE tag (name VARCHAR(20) PRIMARY KEY, buyer_id BIGINT); \
      CREATE TABLE arrival (id BIGINT PRIMARY KEY AUTO_INCREMENT, place VARCHAR(20))";
-/// One after the other, at both.
+/// Statements that are run in order on both the unsharded and the sharded keyspace.
 const STATEMENTS: &[&str] = &[
     "INSERT INTO buyer VALUES (1, 'ann', 'new'), (2, 'Bob', 'gone'), (3, 'cid', 'new'), (4, NULL, 'new'), (5, 'eve', NULL), (-6, 'fay', 'gone')",
     "INSERT INTO sale VALUES (1, 1, 10.50, '2026-01-02'), (2, 1, 2, '2026-02-02'), (3, 3, 7, NULL), (4, 5, 1.25, '2026-03-01'), (5, 9, 3, '2026-01-09')",
@@ -75,12 +75,12 @@ const STATEMENTS: &[&str] = &[
     "SELECT COUNT(*) FROM tag",
 ];
 
-/// Of one replica set.
+/// Compares the two keyspaces, with all shards on one replica set.
 pub async fn answers_as_one_server(cluster: &LocalCluster) -> anyhow::Result<()> {
     compare(cluster, KEYSPACE, &[REPLICA_SET]).await
 }
 
-/// Of two, whose transactions are one.
+/// Compares the two keyspaces with shards on two replica sets, and tests transactions that span both.
 pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
     compare(cluster, OFFICE, &[REPLICA_SET, SECOND_SET]).await?;
     let routers = cluster.routers().await?;
@@ -95,7 +95,8 @@ pub async fn lies_on_two_sets(cluster: &LocalCluster) -> anyhow::Result<()> {
     numbers_are_made(&mut session).await
 }
 
-/// The judge's statements through a real router, beside a server of the judge's own. `make long SUITE=judge-router` asks for more of them.
+/// Runs the differential test through a real router, against its own reference server. `make long SUITE=judge-router`
+/// runs more statements.
 pub async fn generated_statements(cluster: &LocalCluster) -> anyhow::Result<()> {
     let router = cluster.routers().await?.remove(0);
     let office = ["keyspace", "create", OFFICE, "--replica-set", REPLICA_SET];
@@ -179,7 +180,7 @@ async fn compare(cluster: &LocalCluster, whole: &str, sets: &[&str]) -> anyhow::
         }
         ensure!(found[0] == found[1], "{statement}: {found:?}");
     }
-    // Nothing of a statement stays that fails in one of its shards, and what was done before it does.
+    // A statement that fails in one shard is rolled back in all, and the transaction's earlier statements are kept.
     many.query_drop("BEGIN").await?;
     many.query_drop("INSERT INTO buyer (id, name) VALUES (21, 'a')")
         .await?;
@@ -194,7 +195,7 @@ async fn compare(cluster: &LocalCluster, whole: &str, sets: &[&str]) -> anyhow::
     Ok(())
 }
 
-/// Statements with values that say where they go.
+/// Prepared statements whose parameter values determine their shards.
 fn prepared() -> Vec<(&'static str, Params)> {
     vec![
         (
@@ -244,7 +245,7 @@ async fn prepared_goes_along(session: &mut Conn) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a transaction does on two replica sets is there when it is committed, and else nowhere.
+/// A transaction's writes on two replica sets appear on both after COMMIT, and otherwise on neither.
 async fn go_together(session: &mut Conn) -> anyhow::Result<()> {
     let ids = "SELECT id FROM buyer WHERE id BETWEEN 100 AND 110 ORDER BY id";
     let insert = |id: u32| format!("INSERT INTO buyer (id, name) VALUES ({id}, 'x')");
@@ -295,7 +296,7 @@ async fn numbers_are_made(session: &mut Conn) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rows in no order where none is asked for, or the error's number; and how many were changed.
+/// Returns the rows (sorted unless the query has ORDER BY) and the affected row count, or else the error code.
 async fn answer(
     session: &mut Conn,
     sql: &str,

@@ -23,7 +23,7 @@ use super::{
 const PASSWORD: &str = "a stream's secret";
 const SWITCHOVERS: usize = 18;
 
-/// A new user at the first router.
+/// Creates a user, and returns its login at the first router.
 pub async fn user(cluster: &LocalCluster, name: &str, grant: &str) -> anyhow::Result<Login> {
     let file = cluster.dir().join("password");
     clients::write_secret(&file, PASSWORD)?;
@@ -51,14 +51,14 @@ pub async fn position(login: &Login) -> anyhow::Result<String> {
     Ok(status.context("a row")?.4.replace('\n', ""))
 }
 
-/// mysqlbinlog at a router, from now on.
+/// Starts mysqlbinlog against a router, streaming from the current position.
 pub async fn follow(cluster: &LocalCluster) -> anyhow::Result<StreamClient> {
     let login = user(cluster, "cdc", "read,stream:*").await?;
     StreamClient::mysqlbinlog(cluster, &login, &position(&login).await?, "--stop-never")
 }
 
 impl StreamClient {
-    /// Waits for every acknowledged write. Each must come once, and no refused one.
+    /// Waits until the reader has every acknowledged write. Each must arrive once, and no refused write may arrive.
     pub async fn gets(&mut self, ledger: &Ledger) -> anyhow::Result<()> {
         eventually("the reader has every write", async || {
             let ended = self.ended()?;
@@ -85,7 +85,7 @@ impl StreamClient {
     }
 }
 
-/// Who may not, and what nobody may.
+/// Tests that streams are refused to users without the privilege, and that unsupported requests are refused to all.
 pub async fn refusals(cluster: &LocalCluster) -> anyhow::Result<()> {
     let reader = user(cluster, "report", "read:*").await?;
     let lacks = StreamClient::mysqlbinlog(cluster, &reader, "", "--stop-never")?;
@@ -145,7 +145,7 @@ async fn clients_get_each_write_once_through_failovers_and_a_purge() -> anyhow::
             "CREATE TABLE large (id INT PRIMARY KEY, filler LONGBLOB)",
         )
         .await?;
-        // The stuck client stops at the first row. The second one is more than the buffers of its socket hold.
+        // The stuck client stops reading at the first row. The second row is larger than its socket buffers.
         for (id, bytes) in [(3, 200_000), (1, 17_000_000)] {
             let insert = format!("INSERT INTO large VALUES ({id}, REPEAT('a', {bytes}))");
             sql(cluster, KEYSPACE, &insert).await?;
@@ -247,7 +247,7 @@ async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()>
         debezium.gets(&before).await?;
         let writing = writers(cluster).await?;
         writing.slow_down();
-        // By a clone, and then the rest by a copy.
+        // The first shard moves by a clone, and the remaining one by a copy.
         for (shards, verbs) in [
             ("80-", &["back", "switch", "complete"][..]),
             ("-80", &["complete"]),
@@ -272,7 +272,7 @@ async fn debezium_reads_a_sharded_keyspace_through_moves() -> anyhow::Result<()>
     .await
 }
 
-/// Writes as the participants of atomic commits do.
+/// Writes with XA transactions, as the participants of atomic commits do.
 async fn write_with_xa(cluster: &LocalCluster, ledger: &mut Ledger) -> anyhow::Result<()> {
     let mut admin = Conn::new(cluster.admin(&primary(&cluster.heal().await?).0, KEYSPACE)?).await?;
     let branch = |end: &str| format!("XA START 'x'; ROW; XA END 'x'; {end}");
@@ -361,12 +361,12 @@ async fn fail_over(cluster: &LocalCluster, writing: &Writers) -> anyhow::Result<
     Ok(())
 }
 
-/// Afterwards only the archive has what was written until now.
+/// Purges the primary's binary logs, so that only the archive has the earlier writes.
 async fn purge(cluster: &LocalCluster) -> anyhow::Result<()> {
     let overview = cluster.heal().await?;
     let mut admin = Conn::new(cluster.admin(&primary(&overview).0, KEYSPACE)?).await?;
     admin.query_drop("FLUSH LOCAL BINARY LOGS").await?;
-    // A plan waits until the archive has everything.
+    // A restore's dry run waits until the archive has all transactions.
     ask(
         cluster,
         "restore keyspace commerce --as none --dry-run",

@@ -78,7 +78,7 @@ pub async fn come_and_go(cluster: &LocalCluster) -> anyhow::Result<()> {
     drop_it(cluster, sessions).await
 }
 
-/// A user is an account of the servers: what the router does not see is refused there.
+/// Each user has a MySQL account, so the servers refuse forbidden statements that the router cannot see.
 async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow::Result<()> {
     let create = ["keyspace", "create", OTHER, "--replica-set", REPLICA_SET];
     cluster.vtctl(&create).await?;
@@ -115,7 +115,7 @@ async fn at_the_servers(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow
     Ok(())
 }
 
-/// One replica cannot change its accounts while the returned session lives. That gives nobody the routers' own account.
+/// Blocks account changes on one replica while the returned session is open. Users must not get the routers' account.
 async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
     let overview = cluster.overview().await?;
     let (primary, _) = primary(&overview);
@@ -135,7 +135,7 @@ async fn grant_past_a_replica(cluster: &LocalCluster) -> anyhow::Result<Conn> {
         let grant = ["user", "grant", USER, rights, KEYSPACE];
         cluster.vtctl(&grant).await?;
     }
-    // By its third try, routers have heard whatever the agent says of its first.
+    // By the agent's third failed attempt, routers have received its report of the first.
     eventually_ok("the replica is hindered", async || {
         ensure!(failures()? >= before + 3, "{replica} is not hindered");
         Ok(())
@@ -156,7 +156,7 @@ async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<
         .await?;
     }
     for router in cluster.routers().await? {
-        // One of the sessions was killed before, and says nothing of what its router has heard.
+        // Retry: one session was killed earlier, so its end does not prove that its router knows of the dropped user.
         eventually_ok("the login is refused", async || {
             match connect(&router).await {
                 Err(error) if code(&error) == Some(ACCESS_DENIED) => Ok(()),
@@ -174,7 +174,7 @@ async fn drop_it(cluster: &LocalCluster, sessions: Vec<Conn>) -> anyhow::Result<
     Ok(())
 }
 
-/// One line for what the same sessions ran at several routers.
+/// Checks that `queries top` merges the same statement from several routers into one line.
 async fn what_they_ran(cluster: &LocalCluster, routers: u64) -> anyhow::Result<()> {
     let client = format!("[client]\nuser = {USER}\npassword = {PASSWORD}");
     let file = secret_file(cluster, "client-of-app", &client)?;
@@ -199,7 +199,7 @@ async fn what_they_ran(cluster: &LocalCluster, routers: u64) -> anyhow::Result<(
     who_is_there(cluster, file).await
 }
 
-/// Sessions of several routers in one list, and one of them ended.
+/// Checks that `session list` shows the sessions of several routers, and that one of them can be killed.
 async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> {
     let login = ["--defaults-file", file];
     let list = [&["session", "list", "--of", USER, "-o", "json"][..], &login].concat();
@@ -211,7 +211,7 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     let routers = cluster.routers().await?;
     let mut open = connect(routers.last().context("a router")?).await?;
     open.query_drop("BEGIN").await?;
-    // The list follows the answer to the client.
+    // The session list is updated only after the client has its response.
     let first = eventually_ok("the session is listed", async || {
         let first = sessions().await?.into_iter().next();
         let first = first.context("nobody is there")?;
@@ -241,7 +241,7 @@ async fn who_is_there(cluster: &LocalCluster, file: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// A session of one router is seen at another, and ended from there.
+/// A session of one router can be listed and killed from another router.
 async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> anyhow::Result<()> {
     let [first, .., last] = sessions else {
         bail!("two routers are needed");
@@ -265,7 +265,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
             let text = |row: &mysql_async::Row| row.get::<Option<String>, _>("Info").flatten();
             let sleeps = |row| text(row).is_some_and(|text| text.contains("SLEEP"));
             ensure!(rows.iter().any(sleeps), "nobody sleeps: {rows:?}");
-            // Routers list it sooner, and what is killed before it sleeps gets error 1317.
+            // Wait for the server: routers list the statement earlier, and a kill before the sleep gives error 1317.
             let asleep: Option<u64> = server.query_first(ASLEEP).await?;
             ensure!(asleep.is_some(), "the server has not begun to sleep");
             Ok(())
@@ -277,7 +277,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
             .context("KILL QUERY")
     });
     ended?;
-    // That is how a server says that it was woken.
+    // SLEEP returns 1 when it is interrupted.
     let woken: Option<u8> = slept.context("SELECT SLEEP")?;
     ensure!(woken == Some(1), "{woken:?}");
     last.query_drop("DO 1")
@@ -286,7 +286,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
 
     first.query_drop(format!("KILL {id}")).await?;
     ensure!(last.query_drop("DO 1").await.is_err());
-    // It is known until it has taken leave of its client.
+    // The router still knows the session until it has closed the client's connection.
     eventually_ok("the session is unknown", async || {
         match first.query_drop(format!("KILL {id}")).await {
             Err(error) if code(&error) == Some(NO_SUCH_THREAD) => Ok(()),
@@ -296,7 +296,7 @@ async fn from_another_router(cluster: &LocalCluster, sessions: &mut [Conn]) -> a
     .await
 }
 
-/// A file that others cannot read.
+/// Writes a file that only its owner can read.
 fn secret_file(cluster: &LocalCluster, name: &str, text: &str) -> anyhow::Result<PathBuf> {
     let path = cluster.dir().join(name);
     let mut options = fs::OpenOptions::new();
@@ -309,7 +309,7 @@ fn secret_file(cluster: &LocalCluster, name: &str, text: &str) -> anyhow::Result
     Ok(path)
 }
 
-/// What tools are shown has the rights and nothing of the password.
+/// Checks that `vtctl` output shows the user's privileges, but no password hash.
 async fn hidden(cluster: &LocalCluster) -> anyhow::Result<()> {
     let shown = cluster.vtctl(&["user", "show", USER]).await?;
     ensure!(shown.contains(&format!("read in {KEYSPACE}")), "{shown}");
@@ -336,7 +336,7 @@ fn code(error: &mysql_async::Error) -> Option<u16> {
     }
 }
 
-/// The error that a write meets.
+/// Runs an INSERT, and returns its error code if it fails.
 async fn insert(session: &mut Conn) -> Option<u16> {
     let written = session.query_drop("INSERT INTO product (name) VALUES ('a')");
     written.await.err().map(|error| code(&error).unwrap_or(0))

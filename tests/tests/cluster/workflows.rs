@@ -22,7 +22,7 @@ mod alter;
 mod load;
 mod shard;
 
-/// A cluster whose keyspace and witness are filled, and the application's login at each router.
+/// A cluster with rows in the keyspace and its reference copy (the witness), and the application's login per router.
 struct Shop<'a> {
     cluster: &'a LocalCluster,
     routers: Vec<Login>,
@@ -124,7 +124,7 @@ impl<'a> Shop<'a> {
         ))
     }
 
-    /// The agent's own session at the primary.
+    /// Opens a session at the primary with the agent's admin account.
     async fn admin(&self) -> anyhow::Result<Conn> {
         let (alias, _) = primary(&self.cluster.overview().await?);
         Ok(Conn::new(self.cluster.admin(&alias, "vitrail")?).await?)
@@ -152,7 +152,7 @@ impl<'a> Shop<'a> {
     }
 }
 
-/// Checks that something failed with these words.
+/// Checks that `outcome` is an error whose message contains all these words.
 fn fails<T>(outcome: Result<T, impl Into<anyhow::Error>>, words: &[&str]) -> anyhow::Result<()> {
     let error = outcome
         .err()
@@ -167,7 +167,7 @@ fn fails<T>(outcome: Result<T, impl Into<anyhow::Error>>, words: &[&str]) -> any
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workflows"]
-async fn large_tables_change_under_load() -> anyhow::Result<()> {
+async fn large_tables_are_altered_online_under_load() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::LARGE).await?;
         alter::methods_are_chosen(&shop).await.context("methods")?;
@@ -196,7 +196,7 @@ async fn large_tables_change_under_load() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workflows"]
-async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
+async fn a_running_keyspace_is_sharded_and_can_be_switched_back() -> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         let shop = Shop::open(cluster, load::SMALL).await?;
         shard::keys_are_suggested(&shop).await.context("suggest")?;
@@ -209,7 +209,7 @@ async fn a_running_keyspace_is_sharded_and_returns() -> anyhow::Result<()> {
     .await
 }
 
-/// Two copies of the keyspace, which a restore replays.
+/// Workflows copy the keyspace twice, and a restore replays that history.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=workflows"]
 async fn resharding_and_its_history_are_restored() -> anyhow::Result<()> {

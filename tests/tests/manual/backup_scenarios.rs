@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use vt_tests::chaos::row;
 
 #[test]
-fn every_scenario_of_backups_has_an_outcome_and_a_test() {
+fn every_backup_scenario_has_an_outcome_and_an_existing_test() {
     let root = vt_tidy::root();
     let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap();
     let sources = vt_tidy::rust_files(&root)
@@ -44,7 +44,7 @@ fn every_scenario_of_backups_has_an_outcome_and_a_test() {
                 Some(("make", words)) => words
                     .strip_prefix("long SUITE=")
                     .is_some_and(|suite| suites.contains(&format!("\n[{suite}]\n"))),
-                // The scenarios of the gate are named in a list.
+                // The scenarios of `make test` are declared in a macro's list, not as functions.
                 _ => [format!("fn {place}("), format!(" {place} =>")]
                     .iter()
                     .any(|it| tests.contains(it)),

@@ -66,7 +66,7 @@ fn code(path: &str) -> anyhow::Result<String> {
         .collect())
 }
 
-/// What stands between two marks of a page is what the code draws.
+/// Checks that the text between a page's two markers equals the generated text. `VT_REWRITE` updates the page.
 fn drawn(page: &str, mark: &str, fresh: &str) -> anyhow::Result<()> {
     let text = read(page)?;
     let [begin, end] = ["begin", "end"].map(|it| format!("<!-- {mark}: {it} -->\n"));
@@ -78,13 +78,13 @@ fn drawn(page: &str, mark: &str, fresh: &str) -> anyhow::Result<()> {
     }
     ensure!(
         read(page)? == fresh,
-        "{page} is stale: run VT_REWRITE=1 make test P=vt-tests T=drawn_from_code"
+        "{page} is stale: run VT_REWRITE=1 make test P=vt-tests T=the_manuals_"
     );
     Ok(())
 }
 
 #[test]
-fn the_failover_tables_are_drawn_from_code() -> anyhow::Result<()> {
+fn the_manuals_failover_tables_match_the_code() -> anyhow::Result<()> {
     drawn(
         "docs/internals/failover-table.md",
         "drawn from code",
@@ -98,7 +98,7 @@ fn the_failover_tables_are_drawn_from_code() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_commands_are_drawn_from_code() -> anyhow::Result<()> {
+fn the_manuals_command_table_matches_the_code() -> anyhow::Result<()> {
     let (tree, mut table) = (
         vtctl::command(),
         "| command | what |\n|---|---|\n".to_owned(),
@@ -126,8 +126,8 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|it| it.is_ascii_lowercase() || it == '_')
 }
 
-/// Names and helps. A registry does not list a family before it has a series, so this reads the source: a name is followed by its
-/// help, or by `help` where that was set before.
+/// The name and help text of each metric, read from the source, because a registry lists a family only once it has a
+/// series. A name is followed by its help text, or by a variable `help` that was set before.
 fn metrics() -> anyhow::Result<Vec<(String, String)>> {
     let mut all = Vec::new();
     for (prefix, files) in METRICS {
@@ -159,7 +159,7 @@ fn metrics() -> anyhow::Result<Vec<(String, String)>> {
 }
 
 #[test]
-fn the_metrics_are_drawn_from_code() -> anyhow::Result<()> {
+fn the_manuals_metrics_table_matches_the_code() -> anyhow::Result<()> {
     let rows = metrics()?
         .into_iter()
         .map(|(name, help)| format!("| `{name}` | {help} |\n"));
@@ -171,7 +171,7 @@ fn the_metrics_are_drawn_from_code() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
+fn the_documented_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
     let mut listed = BTreeSet::new();
     for (page, column) in [
         ("docs/reference/settings.md", 2),
@@ -221,7 +221,7 @@ fn the_settings_are_those_that_the_code_reads() -> anyhow::Result<()> {
 }
 
 #[test]
-fn every_alert_has_its_heading_and_its_metrics() -> anyhow::Result<()> {
+fn every_alert_has_a_heading_in_the_manual_and_uses_existing_metrics() -> anyhow::Result<()> {
     let (rules, page, metrics) = (
         read("docs/alerts.yml")?,
         read("docs/monitoring.md")?,
@@ -259,7 +259,7 @@ fn every_alert_has_its_heading_and_its_metrics() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_page_of_releases_has_this_release() -> anyhow::Result<()> {
+fn the_releases_page_lists_the_current_version() -> anyhow::Result<()> {
     let (page, version) = (
         read("docs/reference/releases.md")?,
         env!("CARGO_PKG_VERSION"),
@@ -272,7 +272,7 @@ fn the_page_of_releases_has_this_release() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The console cuts a longer text.
+/// The console truncates longer explanations.
 #[test]
 fn every_finding_is_explained_in_a_few_lines() {
     for id in FindingId::ALL {
@@ -333,7 +333,7 @@ fn arrives(from: &Path, link: &str) -> bool {
 }
 
 #[test]
-fn links_lead_somewhere() -> anyhow::Result<()> {
+fn relative_links_in_the_manual_resolve() -> anyhow::Result<()> {
     let mut pages = files_in(&root().join("docs"))?;
     pages.push(root().join("README.md"));
     for page in pages.iter().filter(|it| is_page(it)) {
@@ -397,13 +397,13 @@ fn pages_that_the_code_names_exist() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a page, named relative to `docs/`, only forwards a released link.
+/// Whether a page, named relative to `docs/`, only redirects a link that an earlier release prints.
 fn is_pointer(page: &str) -> bool {
     fs::read_to_string(root().join("docs").join(page)).is_ok_and(|text| !text.starts_with("# "))
 }
 
 #[test]
-fn links_that_releases_print_still_arrive() {
+fn links_that_earlier_releases_print_still_resolve() {
     let contents = root().join("docs/README.md");
     let links = include_str!("released-links.txt").lines();
     for link in links.filter(|it| !it.starts_with('#')) {

@@ -176,7 +176,7 @@ fn reachable<'a>(edges: &'a [Edge], start: &'a str) -> BTreeSet<&'a str> {
     reached
 }
 
-/// A breadth-first search for the way from `start` back to it.
+/// A breadth-first search for the shortest path from `start` back to itself.
 fn shortest_cycle<'a>(edges: &'a [Edge], start: &str) -> Option<Vec<&'a Edge>> {
     let mut visited = BTreeSet::new();
     let mut ways: VecDeque<Vec<&'a Edge>> = VecDeque::from([Vec::new()]);

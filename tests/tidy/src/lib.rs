@@ -16,12 +16,12 @@ pub mod starts;
 mod test_rules;
 mod tokens;
 
-/// Lines of a Rust file: beyond it, it is more than one noun.
+/// The most lines in a Rust file. A longer file covers more than one concept.
 pub const FILE_LINES_MAX: usize = 600;
-/// Lines of code in a function, without blank lines and comments (as clippy counts).
+/// The most lines of code in a function, without blank lines and comments (as clippy counts).
 pub const FUNCTION_LINES_MAX: usize = 70;
 
-/// The only names at the top of the repository.
+/// The only names allowed at the top level of the repository.
 const TOP_LEVEL: &[&str] = &[
     ".cargo",
     ".ci",
@@ -43,7 +43,7 @@ const TOP_LEVEL: &[&str] = &[
     "tests",
 ];
 
-/// The crates that decide: what their dependency lists may name.
+/// The pure crates, each with the dependencies that it may have.
 const PURE: &[(&str, &[&str])] = &[
     (
         "proto",
@@ -112,7 +112,7 @@ pub fn root() -> PathBuf {
     root.expect("the package lies in the repository").to_owned()
 }
 
-/// Every rule, and what breaks it.
+/// Checks every rule, and returns the violations.
 pub fn violations(root: &Path) -> Vec<String> {
     let files = rust_files(root);
     let mut found = top_level(root);
@@ -266,7 +266,7 @@ fn purity(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
         .collect()
 }
 
-/// Each dependency is argued: a comment stands above it or above the group it belongs to.
+/// Checks that each dependency is justified by a comment above it or above its group.
 fn dependency_arguments(root: &Path) -> Vec<String> {
     let manifest = fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default();
     let section = manifest
@@ -289,7 +289,7 @@ fn dependency_arguments(root: &Path) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_tree_is_tidy() {
+    fn the_source_tree_breaks_no_tidy_rule() {
         let found = super::violations(&super::root());
         assert!(
             found.is_empty(),

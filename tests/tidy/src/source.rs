@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn every_branch_of_a_nested_tree_has_its_line() {
+    fn each_branch_of_a_nested_use_tree_has_its_own_line_number() {
         let text = "use crate::{\n x::{self, X as Y},\n y::{\n z::Z,\n },\n};\nuse {super::w};";
         assert_eq!(imports(text), ["2 x", "2 x::X", "4 y::z::Z", "7 a::w"]);
     }

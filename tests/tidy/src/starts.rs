@@ -2,11 +2,11 @@
 //! minutes to an hour by adding them one at a time. Do not raise these numbers: put a new scenario on a shared cluster,
 //! or into a long suite.
 
-/// `.ci/run` starts one more, on the oldest MySQL.
+/// The most clusters that `make test` may start. `.ci/run` starts one more, on the oldest MySQL.
 const CLUSTERS_MAX: usize = 3;
 const SERVERS_MAX: usize = 212;
 
-/// Checks the lines that `vt_kit::starts` has written. Both results are a line for the user.
+/// Checks the lines that `vt_kit::starts` has written. Both `Ok` and `Err` hold a message for the user.
 pub fn check(recorded: &str) -> Result<String, String> {
     let count = |what| recorded.lines().filter(|line| *line == what).count();
     let (clusters, servers) = (count("Cluster"), count("Server"));
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_cluster_or_server_more_is_refused() {
+    fn one_cluster_or_server_over_the_limit_is_refused() {
         let full = "Cluster\n".repeat(CLUSTERS_MAX) + &"Server\n".repeat(SERVERS_MAX);
         assert!(check(&full).is_ok());
         assert!(check(&format!("{full}Cluster\n")).is_err());

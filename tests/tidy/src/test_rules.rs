@@ -18,7 +18,7 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
     ("\"127.0.0.1:0\")?.local_addr()", &[], "vt_kit::ports"),
     (
         "async fn until(",
-        // These wait for a timer or for a message, and do not poll.
+        // These files wait for a timer or for a message, and do not poll.
         &[
             "agent/router/src/",
             "agent/backup/tests/mysqld/bed.rs",
@@ -42,7 +42,7 @@ const OTHER_REASONS: &[&str] = &["needs VT_", "started by "];
 
 pub fn violations(file: &Path, text: &str, suites: &str) -> Vec<String> {
     let mut found = Vec::new();
-    // This crate has to spell out what it forbids.
+    // This crate is exempt, because it contains the forbidden texts in its rules.
     if file.starts_with("tests/tidy") {
         return found;
     }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_kit_initialises_a_server() {
+    fn only_the_kit_crate_may_initialise_a_server() {
         let text = r#"command.arg("--initialize-insecure");"#;
         assert_eq!(count("tests/kit/src/mysqld.rs", text), 0);
         assert_eq!(count("agent/tests/new.rs", text), 1);

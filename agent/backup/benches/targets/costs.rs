@@ -20,14 +20,14 @@ use crate::{
 
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
-/// What the files below a folder take on disk.
+/// The disk space that a folder and its files use.
 fn used_bytes(path: &Path) -> u64 {
     let own = path.metadata().map_or(0, |it| it.blocks() * 512);
     let below = fs::read_dir(path).into_iter().flatten().flatten();
     own + below.map(|it| used_bytes(&it.path())).sum::<u64>()
 }
 
-/// Runs `work` beside a writer. Returns when each write began and was acknowledged.
+/// Runs `work` while another session writes. Returns when each write began and was acknowledged.
 async fn writing<T>(
     bed: &Bed,
     statement: fn(usize) -> String,
@@ -60,7 +60,7 @@ fn p99_ms(times: &[(Instant, Instant)]) -> f64 {
 pub async fn writers_and_disk(bed: &Bed, figures: &mut Figures) {
     let update = |round| format!("UPDATE d.t SET n = n + 1 WHERE id = {}", round % 1000);
     let (order, store, work_dir) = (bed.order("costs"), bed.store.clone(), bed.path("work"));
-    // The product packs in a process of its own, so here it gets a thread that the writer does not share.
+    // In production a backup runs in its own process, so here it gets a thread that the writer does not share.
     let copying = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -95,7 +95,7 @@ pub async fn writers_and_disk(bed: &Bed, figures: &mut Figures) {
     );
 }
 
-/// The archiver ends with the writer's last commit, and its spool is lost with its host.
+/// Simulates losing the host: the archiver stops at the writer's last commit, and its spool is lost.
 pub async fn loss_and_dropped_table(bed: &Bed, figures: &mut Figures) {
     bed.live
         .sql("CREATE TABLE d.orders (id INT PRIMARY KEY)")
@@ -115,7 +115,7 @@ pub async fn loss_and_dropped_table(bed: &Bed, figures: &mut Figures) {
         Running::start(&bed.path("copy")).await,
         times.len() - missing,
     );
-    // Exactly the writes behind the position that the restore shows are missing.
+    // Only the writes after the position that the restore reports are missing.
     let rows = server
         .sql("SELECT COUNT(*), MAX(id) + 1 FROM d.orders")
         .await;

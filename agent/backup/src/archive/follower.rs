@@ -25,14 +25,14 @@ use crate::{
 };
 
 const SEGMENT_BYTES: usize = 8 << 20;
-/// Between two transactions. The primary sends a heartbeat five times a second.
+/// The read timeout between two transactions. The primary sends a heartbeat five times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A pause before each read lets small transactions gather, so that they do not wake this process one by one.
+/// A pause before each read batches small transactions, so that they do not wake this process one by one.
 const GATHER_TIME: Duration = Duration::from_millis(20);
 const HEARTBEAT: Duration = Duration::from_millis(200);
-/// So many archived transactions are read again at each connection, and compared.
+/// How many archived transactions are read again after each connect, to compare them with the archive.
 const COMPARED_MAX: usize = 100;
-/// What a segment's index says of one transaction.
+/// The most of a transaction's statement text that a segment's index stores.
 const STATEMENT_LENGTH_MAX: usize = 4096;
 
 pub struct Follower<'a> {
@@ -40,19 +40,19 @@ pub struct Follower<'a> {
     order: &'a Archive,
     spool: &'a Spool<'a>,
     status: &'a Status,
-    /// Of what is in the store or in the spool.
+    /// Where the archive ends, counting both the store and the spool.
     end: ArchiveEnd,
 }
 
-/// What one connection has brought and is not sealed yet.
+/// The state of one binary log connection, with the events that are not yet sealed into a segment.
 struct Dump {
     reader: StreamReader,
     writer: SegmentWriter,
     segment: Segment,
-    /// The transaction whose events are coming, and how many bytes of it the segment has. `None` also while a known one is passed over.
+    /// The index entry of the transaction being received. `None` also while an already archived one is skipped.
     open: Option<Entry>,
     timer: Timer,
-    /// The primary's set at the start. Until that has come, a heartbeat does not say that there is no more.
+    /// The primary's `gtid_executed` at connect. Until all of it is received, a heartbeat does not mean "caught up".
     backlog: GtidSet,
     is_behind: bool,
     store: Store,
@@ -60,12 +60,12 @@ struct Dump {
 }
 
 impl Dump {
-    /// Moves a transaction that has ended into the segment.
+    /// Adds the current transaction to the segment if it is complete.
     fn finish_transaction(&mut self) {
         let Some(entry) = self.open.take_if(|open| open.ends) else {
             return;
         };
-        // The archive does not count as fresh until it has the backlog, so probes in it do not wait.
+        // The archive is not up to date until it has the backlog, so heartbeat writes in the backlog are not delayed.
         if is_probe(&entry.transaction) && !self.backlog.contains(&entry.transaction.gtid) {
             self.timer.note_probe(Instant::now());
         } else {
@@ -75,8 +75,8 @@ impl Dump {
     }
 }
 
-/// An archiver that is cancelled, as at a switchover, stores the probes that wait. A new primary that was cloned within the last
-/// minute does not have them in its binary log, and the archive would have a gap.
+/// A cancelled archiver, as at a switchover, stores its pending heartbeat writes. A new primary that was cloned within
+/// the last minute does not have them in its binary log, and the archive would have a gap.
 impl Drop for Dump {
     fn drop(&mut self) {
         let is_next = self.status.borrow().spool_bytes == 0;
@@ -152,7 +152,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// One connection. It ends without an error when the spool is full.
+    /// Reads the binary log over one connection. Returns `Ok` when the spool is full.
     async fn follow(&mut self) -> Result<()> {
         let (mut source, mut dump) = self.request(self.order.source.connect().await?).await?;
         let outcome = self.read(&mut source, &mut dump).await;
@@ -160,7 +160,7 @@ impl<'a> Follower<'a> {
         if matches!(outcome, Err(BackupError::Server(_))) {
             self.seal(&mut dump).await?;
         }
-        // The next connection reads the rest again.
+        // The next connection reads the discarded transactions again.
         dump.segment.entries.clear();
         outcome
     }
@@ -218,7 +218,7 @@ impl<'a> Follower<'a> {
                 if self.is_full() && is_waiting {
                     return Ok(());
                 }
-                // A transaction that is larger than the spool would never get through if it began again each time.
+                // Wait without disconnecting: a transaction larger than the spool would never finish if restarted.
                 self.wait_for_room().await;
                 continue;
             }
@@ -282,13 +282,13 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// `None`: the archive has this transaction.
+    /// Starts the index entry for a transaction. Returns `None` if the archive already has it.
     fn begin(&self, begin: &Begin, position: &GtidSet) -> Result<Option<Entry>> {
         let source = GtidSource::from_bytes(begin.id.sid, &String::from_utf8_lossy(&begin.id.tag))
             .map_err(|_| Malformed("received a GTID with an invalid tag"))?;
         let (is_known, mut gtid) = (position.has(&source, begin.id.gno), GtidSet::new());
         gtid.add(source, begin.id.gno, begin.id.gno);
-        // The bytes of a transaction differ from server to server. The microsecond of its first commit does not.
+        // Compare the original commit timestamp: unlike a transaction's bytes, it is the same on every server.
         if is_known
             && self
                 .end
@@ -340,7 +340,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Notes what a search looks for.
+/// Records the event's tables and statement, so that the archive can be searched for them.
 fn describe(transaction: &mut Transaction, event: &Event<'_>) {
     const FRAMES: [&[u8]; 5] = [b"BEGIN", b"COMMIT", b"ROLLBACK", b"SAVEPOINT", b"XA "];
     let mut add = |schema: &[u8], table: &[u8]| {
@@ -359,7 +359,7 @@ fn describe(transaction: &mut Transaction, event: &Event<'_>) {
         {
             schemas.iter().for_each(|schema| add(schema, b""));
             let text = String::from_utf8_lossy(&text[..text.len().min(STATEMENT_LENGTH_MAX)]);
-            // Statements are shown to operators: not with the hash of a password, and not with what steers a terminal.
+            // Operators see these statements, so remove password hashes and terminal control characters.
             transaction.statement = text
                 .split(" IDENTIFIED ")
                 .next()

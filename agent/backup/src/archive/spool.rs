@@ -16,7 +16,7 @@ use vt_store::{Object, Store, StoreError, blocking};
 use super::{RETRY_PAUSE, Status, complain};
 use crate::error::{BackupError, Result, at};
 
-/// A file takes so much of a disk at least. This also bounds how many there are.
+/// The least disk space that a file uses. Counting it also limits the number of spool files.
 const BLOCK_BYTES: u64 = 4096;
 const EXTENSION: &str = "segment";
 
@@ -31,13 +31,13 @@ pub struct Spool<'a> {
     store: &'a Store,
     folder: &'a Path,
     status: &'a Status,
-    /// In the names of its files: a thread of the archiver before may still be writing one of its own.
+    /// Makes file names unique: a thread of the previous archiver may still be writing a file.
     session: u64,
     queue: watch::Sender<VecDeque<Waiting>>,
 }
 
 impl<'a> Spool<'a> {
-    /// Uploads what an earlier archiver has left: the primary that had it may be gone.
+    /// Uploads the segments that an earlier archiver left, because the primary that they came from may be gone.
     pub async fn open(store: &'a Store, folder: &'a Path, status: &'a Status) -> Result<Self> {
         let spool = Self {
             store,
@@ -52,7 +52,7 @@ impl<'a> Spool<'a> {
             match spool.send(path).await {
                 Err(BackupError::Store(error)) => {
                     tracing::warn!(file = %path.display(), %error, "cannot upload a spooled segment; discarding the rest of the spool and reading it from the primary again");
-                    // From the end, so that no segment is ever left without those before it.
+                    // Delete the newest first, so that the remaining segments never have a gap.
                     for path in left[index..].iter().rev() {
                         tokio::fs::remove_file(path).await.map_err(at(path))?;
                     }
@@ -70,7 +70,7 @@ impl<'a> Spool<'a> {
             .join(format!("{:013}-{number:020}.{EXTENSION}", self.session))
     }
 
-    /// When the store has this segment, it has everything up to `fresh_ms`.
+    /// Queues a segment for upload. Once it is uploaded, the store has every commit up to `fresh_ms`.
     pub async fn push(&self, object: Object, fresh_ms: u64) -> Result<()> {
         let number = self.queue.borrow().back().map_or(0, |last| last.number + 1);
         let (path, bytes) = (
@@ -115,7 +115,8 @@ impl<'a> Spool<'a> {
         }
     }
 
-    /// Waits for the store as long as it takes. Fails if the file is damaged, is for another store, or its name is taken.
+    /// Uploads a file, retrying until the store answers. Fails if it is damaged, is for another store, or its name is
+    /// taken.
     async fn send(&self, path: &Path) -> Result<GtidSet> {
         let (store, file) = (self.store.clone(), path.to_owned());
         let (position, object) = blocking(move || {
@@ -148,7 +149,7 @@ fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The object's name on a line, then its bytes.
+/// Writes a spool file: the object's name on one line, then its bytes.
 fn write(path: &Path, object: &Object) -> io::Result<()> {
     let mut file = File::create_new(path)?;
     writeln!(file, "{}", object.name)?;

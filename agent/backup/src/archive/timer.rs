@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use vt_store::Transaction;
 
 const PROBE_TABLE: &str = "vitrail.write_probes";
-/// Any other transaction waits at most so long.
+/// The longest delay before sealing a transaction that is not a heartbeat write.
 const WRITE_WAIT: Duration = Duration::from_secs(1);
-/// Probes wait as long as the replica set has been idle, within these limits.
+/// Heartbeat writes are sealed after a delay as long as the replica set has been idle, within these limits.
 const PROBE_WAIT_MIN: Duration = Duration::from_secs(5);
 pub const PROBE_WAIT_MAX: Duration = Duration::from_secs(60);
-/// When the probes stop, the primary is closed or lost, and the next one may not have them in its binary log.
+/// Seal when heartbeat writes stop for this long: the primary is closed or lost, and the next may not have logged them.
 const QUIET: Duration = Duration::from_secs(2);
 
 pub fn is_probe(transaction: &Transaction) -> bool {
@@ -50,12 +50,12 @@ impl Timer {
         (self.sealed, self.holds_write) = (Some(now), false);
     }
 
-    /// Whether anything but probes waits to be sealed.
+    /// Whether the unsealed segment has a transaction other than a heartbeat write.
     pub fn holds_write(&self) -> bool {
         self.holds_write
     }
 
-    /// When a segment that has a transaction is sealed. That may be in the past.
+    /// The time at which a non-empty segment should be sealed. It may be in the past.
     pub fn due(&self) -> Instant {
         match self.sealed {
             None => self.last_write,
@@ -110,12 +110,12 @@ mod tests {
     }
 
     #[test]
-    fn the_last_probes_of_a_primary_do_not_wait() {
+    fn the_last_probes_are_sealed_two_seconds_after_probes_stop() {
         assert_eq!(seals(&[], 90_100, 200_000)[5..], [80_000, 92_000]);
     }
 
     #[test]
-    fn only_a_change_of_the_probe_table_alone_is_a_probe() {
+    fn a_transaction_is_a_probe_only_if_it_changes_nothing_but_the_probe_table() {
         for (tables, statement, expected) in [
             (vec![PROBE_TABLE], "", true),
             (vec![PROBE_TABLE, "shop.orders"], "", false),

@@ -14,10 +14,10 @@ use crate::{
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
 };
 
-/// A duplicate key and a violated check.
+/// MySQL's error codes for a duplicate key and a violated CHECK constraint.
 const CONSTRAINT_ERRORS: [u16; 2] = [1062, 3819];
 
-/// Both connections have a neutral session.
+/// The copy of one table. Both connections must have the `NEUTRAL_SESSION` settings.
 pub(super) struct TableCopy<'a> {
     pub scratch: &'a mut Connection,
     pub from: &'a Table,
@@ -28,7 +28,7 @@ pub(super) struct TableCopy<'a> {
 
 pub(super) struct Copied {
     pub rows: u64,
-    /// False: what the server computes from the other columns may differ.
+    /// False if generated columns or indexes may differ from the original.
     pub is_exact: bool,
 }
 
@@ -49,7 +49,8 @@ impl TableCopy<'_> {
                         is_exact,
                     });
                 }
-                // A TIMESTAMP in the hour that repeats has changed. That says nothing for UTC, and no digest covers indexes.
+                // If stored values differ too (a TIMESTAMP in the repeated DST hour), UTC may be wrong as well; no
+                // checksum covers indexes.
                 let (expected, found) = self.digests(&given).await?;
                 is_exact = expected == found;
             }
@@ -74,7 +75,7 @@ impl TableCopy<'_> {
         })
     }
 
-    /// Returns false if the rows break a constraint in the server's zone.
+    /// Creates and fills the table. Returns false if the rows violate a constraint in the server's time zone.
     async fn fill(
         &mut self,
         create: &[u8],

@@ -13,26 +13,26 @@ use crate::{
     server::{Queries as _, SCAN_TIME_MAX, constant, identifier, random_password},
 };
 
-/// Each with its column in `mysql.user`.
+/// The privileges that definers get during the replay, each with its column in `mysql.user`.
 const PRIVILEGES: [(&str, &str); 3] = [
     ("SELECT", "select_priv"),
     ("EXECUTE", "execute_priv"),
     ("SHOW VIEW", "show_view_priv"),
 ];
 
-/// A user and a host.
+/// A MySQL account name: user and host.
 pub(super) type Name = (String, String);
 
 /// Finds the definers in the statements that are about to be sent.
 #[derive(Default)]
 pub(super) struct Lookahead {
     seen: BTreeSet<Name>,
-    /// An administrator's account statement is in the archive. It would fail on an account that was created ahead of it.
+    /// Set after a CREATE USER or RENAME USER in the archive, which would fail if the account were created in advance.
     has_stopped: bool,
 }
 
 impl Lookahead {
-    /// The statement's definer, unless an earlier one had it too.
+    /// Returns the statement's definer, unless an earlier statement had the same one.
     pub fn new_definer(&mut self, statement: &str) -> Option<Name> {
         let starts = |it: &&str| {
             statement
@@ -40,7 +40,7 @@ impl Lookahead {
                 .is_some_and(|head| head.eq_ignore_ascii_case(it))
         };
         self.has_stopped |= ["CREATE USER", "RENAME USER"].iter().any(starts);
-        // The server rewrites the head of such a statement. Anywhere else these words are the user's own text.
+        // MySQL writes DEFINER in a fixed form at the start of the statement. Anywhere else it is the user's own text.
         let (head, rest) = statement.split_once(" DEFINER=`")?;
         let is_keyword = |it: &str| {
             ["CREATE", "OR", "REPLACE", "ALTER"].contains(&it) || it.starts_with("ALGORITHM=")
@@ -60,13 +60,13 @@ pub(super) struct Definers {
 }
 
 impl Definers {
-    /// Lets every definer read everything. Returns whether that has changed anything.
+    /// Grants every definer read access to everything. Returns whether any grant was needed.
     pub async fn equip(&mut self, server: &mut Connection) -> Result<bool> {
         let all = create_missing(server).await?;
         self.lend(server, all).await
     }
 
-    /// The same for definers that have no object yet.
+    /// Creates accounts with read access for definers whose objects do not exist yet.
     pub async fn add(&mut self, server: &mut Connection, names: Vec<Name>) -> Result<()> {
         for name in &names {
             create(server, name).await?;
@@ -95,8 +95,8 @@ impl Definers {
         Ok(self.lent.len() > before)
     }
 
-    /// Takes the privileges back. Every definer keeps an account, because MySQL would not let an agent create one that
-    /// is already named as a definer. The agent takes it over instead.
+    /// Revokes the temporary privileges. Every definer keeps an account, because MySQL would not let an agent create
+    /// one that is already named as a definer. The agent takes it over instead.
     pub async fn finish(self, server: &mut Connection) -> Result<()> {
         create_missing(server).await?;
         let accounts = server
@@ -104,7 +104,7 @@ impl Definers {
             .await?;
         let accounts = BTreeSet::from_iter(accounts.iter().map(|[user, host]| account(user, host)));
         for (account, privilege) in self.lent {
-            // An administrator's DROP USER is in the archive.
+            // A DROP USER in the archive may have removed the account.
             if accounts.contains(&account) {
                 server
                     .run(&format!("REVOKE {privilege} ON *.* FROM {account}"))
@@ -126,7 +126,7 @@ async fn create(server: &mut Connection, (user, host): &Name) -> Result<()> {
     server.run(&sql).await
 }
 
-/// Returns every definer.
+/// Creates an account for each definer that has none. Returns all definers.
 async fn create_missing(server: &mut Connection) -> Result<Vec<Name>> {
     let selects = ["views", "routines", "triggers", "events"].map(|it| {
         format!(

@@ -45,7 +45,7 @@ pub struct ReplicaLogin {
     password: String,
 }
 
-/// A replica that waits for events.
+/// The connection of a replica that has logged in and waits for binary log events.
 pub struct Replica {
     stream: TcpStream,
     output: Vec<u8>,
@@ -63,7 +63,7 @@ impl ReplicaLogin {
         })
     }
 
-    /// Points a server at this door.
+    /// The CHANGE REPLICATION SOURCE statement that points a server at this listener.
     pub fn statement(&self) -> String {
         format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, SOURCE_USER = 'archive', SOURCE_PASSWORD = '{}', \
@@ -151,7 +151,7 @@ impl Replica {
         .await
     }
 
-    /// Sends what was put, and reads the next packet.
+    /// Flushes the buffered output, and reads the next packet.
     async fn exchange(&mut self) -> Result<Vec<u8>> {
         self.flush().await?;
         let mut bytes = vec![0; HEADER_LENGTH];
@@ -187,7 +187,7 @@ impl Replica {
                 OFFERED,
             );
         } else {
-            // A replica takes this for an older source, and goes on.
+            // On "Unknown system variable", a replica assumes an older source and continues.
             let mut error = Vec::new();
             ErrPacket {
                 code: ER_UNKNOWN_SYSTEM_VARIABLE,
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_drawn_password_opens_the_door() {
+    async fn only_the_generated_password_can_log_in() {
         let door = ReplicaLogin::open("8.4.2").await.unwrap();
         let (port, password) = (door.port, door.password.clone());
         tokio::spawn(door.admit());

@@ -41,7 +41,7 @@ pub enum Piece {
 struct Copied {
     file: File,
     places: Vec<PageSlot>,
-    /// A page that was read while it was written is sent again, so these count only at the end.
+    /// Pages that failed their checksum. They only matter at the end, as CLONE resends a page that was being written.
     bad_pages: BTreeSet<u64>,
 }
 
@@ -52,7 +52,7 @@ pub struct Assembly {
     folder: PathBuf,
     stage: Stage,
     files: BTreeMap<u32, Copied>,
-    /// Their sizes. Redo comes in pieces that overlap, so it is gathered in files first.
+    /// The sizes of the redo log files. Redo arrives in overlapping pieces, so it is collected in local files first.
     redo: BTreeMap<u32, u64>,
 }
 
@@ -132,7 +132,7 @@ impl Assembly {
             if file.encrypted {
                 return Err(BackupError::Encrypted(name));
             }
-            // The list of cached pages is of no use to a restore.
+            // A restore does not need the buffer pool dump.
             file.deleted = name == "ib_buffer_pool";
         }
         if let Some(known) = self.files.get_mut(&file.index) {
@@ -232,7 +232,7 @@ impl Assembly {
 
     fn pack_redo(&mut self, packs: &Sender<Object>) -> Result<Vec<MappedFile>> {
         let (is_old, page_size) = (self.release < [8, 0, 30], Form::default().size());
-        // These servers do not start with one redo file.
+        // MySQL before 8.0.30 does not start with only one redo log file.
         if is_old && let Some(&size) = self.redo.get(&0) {
             self.redo.entry(1).or_insert(size);
         }

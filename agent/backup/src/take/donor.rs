@@ -18,7 +18,7 @@ use crate::{
     server::{Queries as _, Server, release},
 };
 
-/// The donor itself gives up after five minutes of waiting for commits or DDL, and then says why.
+/// The read timeout. It exceeds the five minutes after which a donor blocked by commits or DDL sends its own error.
 const SILENCE_MAX: Duration = Duration::from_secs(400);
 
 struct Donor(Connection);
@@ -26,7 +26,7 @@ struct Donor(Connection);
 impl Donor {
     async fn enter(server: &Server) -> Result<Self> {
         let mut connection = server.connect().await?;
-        // A slow store, or the pace, makes the donor wait for us.
+        // A slow store or the rate limit can block the donor's writes for a long time.
         connection
             .run("SET SESSION net_write_timeout = 1800")
             .await?;
@@ -41,7 +41,7 @@ impl Donor {
         Ok(within(QUERY_TIME_MAX, self.0.send(request)).await?)
     }
 
-    /// The next message that is no error.
+    /// Reads the next message. An error message from the donor is returned as `Err`.
     async fn next(&mut self) -> Result<Bytes> {
         let payload = within(SILENCE_MAX, self.0.payload()).await?;
         if payload.first() == Some(&ERR_BYTE) {
@@ -60,7 +60,7 @@ impl Donor {
         Ok(payload)
     }
 
-    /// Sends a request and waits for its end. Returns the locator, if one came.
+    /// Sends a CLONE request and waits until it completes. Returns the locator, if the donor sent one.
     async fn ask(&mut self, request: &[u8]) -> Result<Vec<u8>> {
         self.send(request).await?;
         let mut locator = Vec::new();
@@ -74,7 +74,7 @@ impl Donor {
     }
 }
 
-/// Receives a whole copy. Returns the transactions that it has at least, and at most: its moment lies between two stages.
+/// Receives a whole clone. Returns lower and upper bounds of its GTID set, as its exact point lies between two stages.
 pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, GtidSet)> {
     let mut donor = Donor::enter(server).await?;
     let abort = Abort::of(server, &donor.0);
@@ -99,7 +99,7 @@ pub async fn receive(server: &Server, outlet: &mut Outlet) -> Result<(GtidSet, G
                 outlet.send(Piece::Stage(stage)).await;
             }
             Answer::Ends { stage, descriptor } => {
-                // Stages take hours, so no connection is kept idle between them.
+                // Open a new connection for each stage: stages can take hours, too long to keep one idle.
                 let mut second = Donor::enter(server).await?;
                 if stage == Stage::Pages {
                     low = Some(server.connect().await?.executed().await?);

@@ -22,7 +22,7 @@ use crate::{
     server::{Queries as _, SCAN_TIME_MAX, Server},
 };
 
-/// Returns the transactions that the copy has at least, and at most.
+/// Runs `CLONE LOCAL` and reads its files. Returns a lower and an upper bound of the clone's GTID set.
 pub async fn copy(
     server: &Server,
     folder: &Path,

@@ -3,21 +3,21 @@
 
 use crc_fast::crc32_iscsi as crc;
 
-/// Among the flags of a tablespace.
+/// The tablespace flag for encryption.
 pub const SPACE_ENCRYPTED: u32 = 1 << 13;
-/// Up to the tablespace's flags.
+/// The length of a first page's header, up to and including the tablespace flags.
 pub const HEADER_LENGTH: usize = 58;
 const SPACE_ID: usize = 34;
 const BODY: usize = 38;
 const SPACE_FLAGS: usize = 54;
 const TRAILER_LENGTH: usize = 8;
 const NO_CHECKSUM: u32 = 0xDEAD_BEEF;
-/// Of a table with `COMPRESSION=`: the checksum is that of the page before compression.
+/// The page type for tables with `COMPRESSION=`. The stored checksum is that of the uncompressed page.
 const TYPE_COMPRESSED: [u8; 2] = [0, 14];
-/// Undo tablespaces have the ids below this one, counting down.
+/// The space ids that InnoDB reserves for undo tablespaces. It assigns them from the top down.
 const UNDO_IDS: std::ops::Range<u32> = 0xFFFF_FFF0 - 127 * 400_000..0xFFFF_FFF0;
 
-/// The form of the pages of one tablespace, from its flags.
+/// The page format of a tablespace, given by its flags.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Form(pub u32);
 
@@ -33,7 +33,7 @@ impl Form {
         Self(word(header, SPACE_FLAGS))
     }
 
-    /// Not zero with `ROW_FORMAT=COMPRESSED`.
+    /// Encodes the compressed page size. Zero unless the table has `ROW_FORMAT=COMPRESSED`.
     fn zip_shift(self) -> u32 {
         self.0 >> 1 & 7
     }
@@ -52,7 +52,7 @@ impl Form {
         }
     }
 
-    /// For a page that is not all zeros.
+    /// Verifies a page's length and checksum. The page must not be all zeros.
     pub fn is_intact(self, page: &[u8]) -> bool {
         if page.len() != self.size() {
             return false;

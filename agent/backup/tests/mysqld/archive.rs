@@ -21,7 +21,7 @@ fn write(what: &str) -> String {
 }
 
 #[tokio::test]
-async fn every_moment_comes_back_through_faults() {
+async fn point_in_time_restores_work_after_archiver_restarts_a_store_outage_and_a_failover() {
     let bed = Bed::new().await;
     bed.live.sql("CREATE DATABASE first").await;
     bed.take(bed.order("base")).await.unwrap();
@@ -60,7 +60,7 @@ async fn archivers_come_and_go(bed: &Bed) {
         let mut archiver = bed.archive(bed.following(&bed.live));
         archiver.until(|status| status.connected).await;
         if round == 5 {
-            // Longer than a packet and than two segments.
+            // This transaction is larger than a MySQL packet, and larger than two segments.
             bed.live
                 .sql("INSERT INTO d.log (filler) VALUES (REPEAT('a', 17e6)), (REPEAT('b', 9e6))")
                 .await;
@@ -115,7 +115,7 @@ async fn probes_that_wait_are_not_lost(bed: &Bed) {
         .sql("INSERT INTO vitrail.write_probes VALUES (1)")
         .await;
     let (end, now) = (bed.live.executed().await, vt_store::now_ms());
-    // The second heartbeat at the latest was sent after the probe.
+    // Wait for two heartbeats: at least the second one was sent after the probe write.
     archiver.until(|status| status.fresh_ms > now + 400).await;
     archiver.stop().await;
     let stored = Box::pin(async {
@@ -192,7 +192,7 @@ async fn a_dropped_table_comes_back_beside(bed: &Bed) {
     assert_eq!(run().await.unwrap().unwrap_err().code(), "restore.copy");
 }
 
-/// The next primary is a restore of the first, to the set that was kept.
+/// Simulates a failover that loses transactions: the new primary is restored from the old one, up to the kept GTIDs.
 async fn a_failover_takes_a_tail_back(bed: &Bed) -> (Running, Archive) {
     let mut old = bed.archive(bed.following(&bed.live));
     let sums =
@@ -248,7 +248,7 @@ async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Arch
     next.sql(&format!("{}; FLUSH BINARY LOGS", write("purged")))
         .await;
     let purged = next.executed().await;
-    // A file stays while the dump of the last archiver has not noticed its end.
+    // PURGE skips the file until the previous archiver's dump thread notices that its client is gone.
     while next
         .sql("PURGE BINARY LOGS TO 'binlog.000002'; SHOW BINARY LOGS")
         .await

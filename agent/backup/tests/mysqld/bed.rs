@@ -46,7 +46,7 @@ impl Session {
         )
     }
 
-    /// Runs statements that `; ` divides. Returns all their values, with blanks between them.
+    /// Runs statements separated by `; `. Returns all result values, joined by spaces.
     pub async fn sql(&mut self, text: &str) -> String {
         let mut values = Vec::new();
         for sql in text.split("; ") {

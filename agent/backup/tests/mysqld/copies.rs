@@ -60,7 +60,7 @@ async fn prove(bed: &Bed, backup: &str) -> Result<Restored, BackupError> {
 }
 
 #[tokio::test]
-async fn receive_start_and_compare() {
+async fn backups_taken_during_writes_and_ddl_restore_correctly() {
     let bed = Bed::new().await;
     bed.live.sql(TABLES).await;
     let mut archiver = bed.archive(bed.following(&bed.live));
@@ -106,7 +106,7 @@ async fn receive_start_and_compare() {
 }
 
 async fn the_copy_alone_is_a_whole_server(bed: &Bed) {
-    // Longer than the path of a socket may be.
+    // This folder name exceeds the length limit for Unix socket paths.
     let long = "long".repeat(30);
     let restored = bed.restore(Moment::Backup, "hot", &long).await.unwrap();
     fs::rename(bed.path(&long), bed.path("alone")).unwrap();
@@ -131,7 +131,7 @@ async fn the_copy_alone_is_a_whole_server(bed: &Bed) {
 async fn a_second_copy_stores_what_changed(bed: &Bed) {
     let dirty = "SET GLOBAL innodb_max_dirty_pages_pct = 0; SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'";
     let mut copies = Vec::new();
-    // A server without writers still purges and truncates undo logs for a while, at times of its own.
+    // Even an idle server purges and truncates undo logs for a while, at unpredictable times.
     for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
         eventually("no dirty pages", async || {
             bed.live.sql(dirty).await.ends_with(" 0")

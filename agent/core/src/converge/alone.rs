@@ -20,10 +20,10 @@ use crate::{
     persisted::{Persisted, Record},
 };
 
-/// A coordinator that can be reached has said its word by then, and its word is the better one.
+/// How long the agent waits for a coordinator before it acts on the saved desired state, which may be outdated.
 pub const PATIENCE_MS: u64 = 3_000;
 
-/// Names the next safe action without a coordinator. `kept` was recalled, and has been followed since this agent started.
+/// Returns the next safe action without a coordinator. `kept` is the saved desired state, followed since agent startup.
 pub fn alone(
     observed: &Observed,
     persisted: &Persisted,
@@ -61,7 +61,7 @@ pub fn alone(
                 source,
                 acker: *acker,
                 history,
-                // Nobody hears that it is ready.
+                // There is no coordinator to report readiness for a promotion to.
                 candidacy: Candidacy::None,
             },
         ),
@@ -76,7 +76,7 @@ pub fn alone(
     }
 }
 
-/// Open since before, it goes on. Whoever was open in an epoch that is over gets no acknowledgement any more.
+/// A primary that is already open stays open. That is safe: if its epoch has ended, its writes are not acknowledged.
 fn stay_primary(view: &View<'_>) -> NextStep {
     if view.observed.is_down() {
         return NextStep::blocked(
@@ -123,7 +123,7 @@ fn stay_replica(view: &View<'_>, order: &replica::Order<'_>) -> NextStep {
     }
 }
 
-/// What takes nothing away, whatever has happened elsewhere.
+/// Whether an action is safe whatever has happened in the rest of the cluster.
 fn is_harmless(action: &Action) -> bool {
     matches!(
         action,

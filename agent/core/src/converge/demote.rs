@@ -9,7 +9,7 @@ use crate::{
 
 /// How long clients may take to release a lock of `GET_LOCK`, or to finish DDL. It is half of the time that a switchover may hold writes.
 const HOLDERS_GRACE_MS: u64 = 1_000;
-/// DDL that has been running for so long is not waited for: writes would be held in vain.
+/// A switchover does not wait for DDL that has already run this long, because writes would be held in vain.
 const LONG_DDL_S: u64 = 2;
 
 pub(super) fn step(view: &View<'_>, grace_ms: u64) -> NextStep {
@@ -22,7 +22,7 @@ pub(super) fn step(view: &View<'_>, grace_ms: u64) -> NextStep {
     if claims::is_closed(view.observed) {
         return NextStep::rest();
     }
-    // What is closed in the middle of one is done by half, and the server would wait for its statement first.
+    // Going read-only would leave a schema change half done, and would first wait for its running statement.
     if matches!(view.memory.work, Some(Work::SchemaChange(_))) {
         return NextStep::blocked("a schema change is running; switch over when it has finished");
     }
@@ -40,6 +40,6 @@ pub(super) fn step(view: &View<'_>, grace_ms: u64) -> NextStep {
     if server.app_transactions > 0 && view.goal_age_ms() < grace_ms {
         return NextStep::rest();
     }
-    // It waits for commits. Behind one whose acknowledgement does not come it fails in time and takes no effect: this stays primary.
+    // This waits for running commits. If one is never acked, it times out with no effect, and the tablet stays primary.
     view.attempt(Action::CloseForDemotion)
 }

@@ -6,12 +6,12 @@ use vt_proto::{desired::Goal, epoch::Incarnation, report::ThreadState};
 use super::{NextStep, View, answering, keep_applying, start};
 use crate::{action::Action, claims, observed::Process};
 
-/// A kill needs no disk, and it is no more than a crash at any time: where the disk is bad, or the promise or the marker could not be
-/// written, mysqld ends before they are. Nobody but this agent starts it again, and this agent wants it fenced.
+/// Kills mysqld before the promise and the fence marker are written, if the disk is bad or writing them failed. This is
+/// safe: a kill needs no disk and is no worse than a crash, and only this agent can start mysqld again.
 pub(super) fn kill_first(view: &View<'_>, goal: &Goal, promise: &Action) -> Option<NextStep> {
     let marker = Action::WriteFenceMarker { epoch: view.epoch };
     let is_unwritten = view.memory.failures_of(promise) > 0 || view.memory.failures_of(&marker) > 0;
-    // After a kill that failed, its own pause counts.
+    // After a failed kill, keep retrying the kill with its own retry delay.
     let kill_failed = view.memory.failures_of(&Action::KillMysqld) > 0;
     let needed = view.observed.has_bad_disk() || is_unwritten || kill_failed;
     let is_up = view.observed.process == Process::Up;
@@ -24,13 +24,13 @@ pub(super) fn step(view: &View<'_>) -> NextStep {
     }
     match &view.observed.process {
         Process::Up => close(view),
-        // Down behind the marker: fenced. It stays down until its tail can be judged.
+        // mysqld is down and the marker exists, so it is fenced. It stays down until its surviving writes are known.
         Process::Absent | Process::Down { .. } | Process::Held { .. } => NextStep::rest(),
     }
 }
 
-/// Fenced, but started once more after this very life, because nobody else's data tell every acknowledged write. It starts
-/// closed and without replication; the promise on disk keeps it from serving, the marker returns while it runs.
+/// Restarts a fenced mysqld once, after the run `restart_after`, as no other tablet is known to have all acknowledged
+/// writes. It starts read-only without replication; the promise keeps it from serving, and the marker is rewritten.
 pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> NextStep {
     let ended = matches!(view.observed.process, Process::Down { .. });
     if !ended && view.observed.server.is_none() && view.observed.unresponsive_ms.is_none() {
@@ -45,13 +45,13 @@ pub(super) fn reveal(view: &View<'_>, restart_after: Incarnation) -> NextStep {
     start(view)
 }
 
-/// Close it with short limits; where one is missed or a commit waits, kill.
+/// Makes mysqld read-only, with short timeouts. Kills it if one expires or a commit is waiting.
 fn close(view: &View<'_>) -> NextStep {
     let Some(server) = &view.observed.server else {
         return view.attempt(Action::KillMysqld);
     };
     if claims::is_closed(view.observed) {
-        // After a restored topology a replica may be taken for the former primary: it must acknowledge nothing more.
+        // After a topology restore, a replica may be mistaken for the former primary. It must stop acknowledging too.
         let channel = server.channel.as_ref();
         return match channel.is_some_and(|channel| channel.io != ThreadState::Off) {
             true => view.attempt(Action::StopIoThread),
@@ -62,7 +62,8 @@ fn close(view: &View<'_>) -> NextStep {
         .iter()
         .any(|action| view.memory.failures_of(action) > 0)
         || view.memory.failures_of(&Action::KillMysqld) > 0;
-    // A waiting commit would hold the read-only switch, which would fire later, and a shutdown would answer OK for it.
+    // A waiting commit would block `super_read_only`, which would then take effect late, and a shutdown would return OK
+    // for it.
     let hangs = view.observed.unresponsive_ms.is_some() || view.observed.has_hanging_write();
     if late || server.wait_sessions > 0 || hangs {
         return view.attempt(Action::KillMysqld);

@@ -14,11 +14,11 @@ use crate::{
     persisted::Record,
 };
 
-/// A channel that has stopped on an error is started again this often: somebody may have mended the cause.
+/// A channel that stopped with an error is restarted at this interval, in case the cause has been fixed.
 const RETRY_MS: u64 = 5_000;
-/// Within this part of the period; wider than the shell's pause between two steps.
+/// The part of each retry period in which a restart is tried. It is longer than the supervisor's pause between steps.
 const RETRY_WINDOW_MS: u64 = 300;
-/// The thread would try its password for ever, and the order may have a new one.
+/// On this error the IO thread would retry its old password for ever, although the desired state may have a new one.
 const ACCESS_DENIED: u32 = 1045;
 
 const COPIES_MAX: u32 = 3;
@@ -30,7 +30,7 @@ pub(super) fn order(desired: &Desired) -> Option<&Follow> {
 }
 
 pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
-    // No tail is cut: all that it wrote is compared with the others' data when the set forms.
+    // No binary log needs truncating: all its writes are compared with the other tablets' when the replica set forms.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
         return NextStep::record(Record::PrimaryshipOver);
     }
@@ -47,7 +47,7 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     }
     let start = || view.attempt(Action::FollowOldServer(Box::new(follow.clone())));
     let has_data = server.executed.contains(&follow.base);
-    // The first primary may have to be replaced at once, which needs tablets that have forgotten nothing.
+    // The first primary may fail right away, and that failover needs tablets that are recorded as intact.
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
         return NextStep::record(Record::NothingAcknowledged);
     }
@@ -58,7 +58,7 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
             Some(_) if !has_data => NextStep::blocked(format!(
                 "this tablet does not have the imported dump: {JOIN_LATER}"
             )),
-            // From the dump's position it would apply transactions twice.
+            // Restarting from the dump's position would apply transactions twice.
             Some(Position::File { .. }) if has_begun => NextStep::blocked(format!(
                 "this tablet has lost its position in the old server's binary log: {JOIN_LATER}"
             )),
@@ -77,7 +77,8 @@ pub(super) fn step(view: &View<'_>, follow: &Follow) -> NextStep {
     }
 }
 
-/// A copy that fails late ends mysqld, and has cost the old server a reading of all its data. A refusal costs nothing, and ends no life.
+/// Clones the old server, with few attempts: a late failure kills mysqld after reading all data. Refusals cost nothing,
+/// so they do not add up.
 fn copy(view: &View<'_>, follow: &Follow) -> NextStep {
     match &view.memory.old_copies_failed {
         Some((COPIES_MAX.., _, error)) => NextStep::blocked(format!(
@@ -89,10 +90,10 @@ fn copy(view: &View<'_>, follow: &Follow) -> NextStep {
 
 const JOIN_LATER: &str = "stop its agent, remove it with `vtctl tablet delete`, and start it again once the replica set is open";
 
-/// Closed, and without what a primaryship left behind.
+/// Makes mysqld read-only, and undoes the settings left from being primary.
 pub(super) fn close(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let closing = Action::CloseServer;
-    // Nobody acknowledges any more, and no waiting commit may get an OK.
+    // No replica acknowledges any more, so kill mysqld: a waiting commit must not return OK.
     if server.wait_sessions > 0 || view.memory.failures_of(&closing) > 0 {
         return Some(view.attempt(Action::KillMysqld));
     }
@@ -101,7 +102,7 @@ pub(super) fn close(view: &View<'_>, server: &Server) -> Option<NextStep> {
     } else if server.source_semi_sync {
         Action::DisableSourceSemiSync
     } else if server.replica_semi_sync {
-        // The old server may count acknowledgements too, and must not count on this tablet's.
+        // The old server may use semi-sync too, and must not rely on this tablet's acknowledgements.
         Action::SetReplicaSemiSync { enabled: false }
     } else if server.offline_mode {
         Action::RestoreSessions
@@ -115,7 +116,7 @@ pub(super) fn close(view: &View<'_>, server: &Server) -> Option<NextStep> {
     Some(view.attempt(action))
 }
 
-/// What it acknowledged to its last primary is applied first.
+/// Removes the channel to the previous primary, after applying the writes that this tablet acknowledged.
 fn drop_channel(view: &View<'_>, server: &Server, channel: &Channel) -> NextStep {
     if channel.io != ThreadState::Off {
         return view.attempt(Action::StopIoThread);
@@ -138,11 +139,11 @@ fn trouble(channel: &Channel) -> Option<String> {
     Some(format!("{what}: {text} (error {code})"))
 }
 
-/// A channel to an old server goes before the tablet does anything else.
+/// Removes the channel to a migration's old server, before the tablet pursues any other goal.
 pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<NextStep> {
     let foreign = view.observed.channel()?.foreign.as_ref()?;
-    // It missed the opening. Tablets number the transactions of a server without GTIDs in an order of their own, so its numbers
-    // do not say what it lacks.
+    // This tablet missed the cutover. If the old server has no GTIDs, each tablet numbers its transactions in its own
+    // order, so this tablet's GTIDs do not show what it lacks.
     let is_late = foreign.applied.is_some() && matches!(goal, Goal::Replica { .. });
     if is_late && view.persisted.clone_reason.is_none() {
         return Some(NextStep::record(Record::CloneNeeded {
@@ -153,7 +154,7 @@ pub(super) fn leave(view: &View<'_>, goal: &Goal) -> Option<NextStep> {
     Some(view.attempt(Action::ResetReplication))
 }
 
-/// How far this tablet is, for its report.
+/// This tablet's progress in replicating from the old server, for its report.
 pub(crate) fn progress(
     observed: &Observed,
     desired: Option<&Desired>,

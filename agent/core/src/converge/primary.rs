@@ -13,10 +13,10 @@ use crate::{
     persisted::{Primaryship, Record},
 };
 
-/// Work that failed is tried again after this.
+/// The delay before failed background work is retried.
 const WORK_RETRY_MS: u64 = 1_000;
 
-/// The order to be primary.
+/// The parameters of the `Primary` goal.
 pub(super) struct Order<'a> {
     pub(super) start_gtid: &'a GtidSet,
     pub(super) acks: u32,
@@ -36,7 +36,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
         }
         Process::Held { why } => return NextStep::blocked(why.clone()),
         Process::Down { .. } => return restart(view, order),
-        // What waits for acknowledgements keeps somebody from a copy who would acknowledge, and ends in no other way.
+        // Commits waiting for acknowledgements block the clone that a future acker needs. Only a kill ends them.
         Process::Up if order.restart_after == Some(view.observed.incarnation) => {
             return view.attempt(Action::KillMysqld);
         }
@@ -53,7 +53,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     }
 }
 
-/// An exit is conclusive for the coordinator, so that only its word for this very life starts mysqld again.
+/// The coordinator treats an exit as final, so mysqld is restarted only if the coordinator allows it for this exit.
 fn restart(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if order.restart_after != Some(view.observed.incarnation) {
         return NextStep::blocked(
@@ -66,7 +66,7 @@ fn restart(view: &View<'_>, order: &Order<'_>) -> NextStep {
     start(view)
 }
 
-/// Its first row of this epoch was acknowledged in this life of mysqld.
+/// Whether the primary's first row of this epoch was acknowledged in the current run of mysqld.
 fn is_open(view: &View<'_>, primaryship: &Primaryship) -> bool {
     let life = (view.epoch, view.observed.incarnation);
     primaryship.epoch == view.epoch
@@ -94,20 +94,20 @@ fn open(
     if view.observed.fence_marker.is_some() {
         return view.attempt(Action::RemoveFenceMarker);
     }
-    // Offline mode would keep the ackers away too.
+    // Offline mode would also keep the ackers from connecting.
     if server.offline_mode {
         return view.attempt(Action::RestoreSessions);
     }
-    // Only now: a relay log that is still applied would wait for acknowledgements of its own.
+    // Enable semi-sync only after the relay log is applied, or the applier would wait for acknowledgements itself.
     if !server.source_semi_sync || server.wait_for_replica_count != order.acks {
         return view.attempt(Action::EnableSourceSemiSync { acks: order.acks });
     }
-    // A tablet that was deleted may have followed this one in an earlier epoch. Nobody would ask it what it acknowledges of this one,
-    // so that nothing is written while it may connect.
+    // A deleted tablet may have been this server's replica in an earlier epoch. A failover would not ask it what it
+    // acknowledged, so nothing may be written while its account can connect.
     if let Some(action) = unsettled_accounts(view) {
         return view.attempt(action);
     }
-    // On disk before the first own transaction is possible: a tail is recognised by it.
+    // Persist this before the first write is possible: it is needed later to identify unacknowledged transactions.
     let begun = primaryship.is_some_and(|primaryship| {
         primaryship.epoch == view.epoch && primaryship.server_uuid == server.server_uuid
     });
@@ -126,7 +126,7 @@ fn open(
     if let Some(step) = push(view, server) {
         return step;
     }
-    // Who was started in place may have lost its ackers for good. A row that waits for them would keep it from being copied.
+    // A restarted primary may have lost its ackers for good. A write waiting for them would stop replicas cloning it.
     if order.restart_after.is_some() && server.ackers < order.acks {
         return NextStep::blocked(format!(
             "the new epoch's first write needs more semi-sync replicas: {} connected, {} required",
@@ -142,10 +142,10 @@ fn open(
     )
 }
 
-/// A replica that connects makes its source read the binary log from its beginning to where the replica goes on, before it
-/// acknowledges anything. A mysqld that has just started has begun a new one; one that replicated may have filled a gigabyte. It
-/// is tried once, before replicas connect, beside the steps up to the first row: without commits that wait for acknowledgements
-/// it takes as long as a commit.
+/// Whether to start a new binary log before a promotion. When a replica connects, the source scans its binary log up to
+/// the replica's position before any acknowledgement. A freshly started mysqld has a new log, but a former replica's
+/// may be a gigabyte. Rotation is tried once, in the background, before replicas connect. With no commit waiting for
+/// acknowledgements, it takes as long as one commit.
 fn must_rotate(view: &View<'_>, server: &Server) -> bool {
     server.channel.is_some()
         && !server.source_semi_sync
@@ -153,8 +153,8 @@ fn must_rotate(view: &View<'_>, server: &Server) -> bool {
         && view.memory.rotated != Some((view.epoch, view.observed.incarnation))
 }
 
-/// Apply everything: what was acknowledged in the epochs before, and what else has arrived. The channel stays, its IO thread
-/// off, until the tablet is open: forgetting it takes a while, and writers wait.
+/// Waits until the acknowledged writes of earlier epochs and the rest of the relay log are applied. The channel stays,
+/// with its IO thread stopped, until the primary is open: removing it is slow, and writes are waiting.
 fn drain(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let Some(channel) = &server.channel else {
         return (!server.executed.contains(order.start_gtid))
@@ -235,7 +235,7 @@ fn keep_open(
     if let Some(name) = absent {
         return work(view, Work::CreateSchema { name: name.clone() });
     }
-    // Each exactly once: whatever stands in the server about a task, also a start without an end, is its outcome.
+    // Each task runs only once: any record of it in the server, even a start without an end, counts as its outcome.
     let next = order.schema_tasks.iter().find(|task| {
         let key = (task.id, task.schema.clone());
         !schemas.changes.contains_key(&key)
@@ -246,7 +246,7 @@ fn keep_open(
     }
 }
 
-/// Writes the row that the coordinator asks for. Beside other work: a long schema change must not keep a lost acker among the ackers.
+/// Writes the row the coordinator asks for, even during other work: long DDL must not delay removing a lost acker.
 fn confirm(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     let is_done = view.memory.confirmed == Some(view.generation);
     if !order.confirm || is_done || view.memory.confirming.is_some() {
@@ -262,8 +262,8 @@ fn confirm(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     (!waits).then(|| view.attempt(Action::StartWork(row)))
 }
 
-/// Commits wait although an acker is connected. It may have received them before it acknowledged, or over a connection that has
-/// broken, and then it never says so; a later row that it does acknowledge releases them. The row waits for that like any other.
+/// Writes a row if commits wait although an acker is connected. The acker never acknowledges what it received before
+/// semi-sync was on, or over a broken connection. Its acknowledgement of the new row releases those commits.
 fn push(view: &View<'_>, server: &Server) -> Option<NextStep> {
     let (incarnation, acker) = (view.observed.incarnation, server.newest_acker?);
     let due = view.memory.push_is_due(incarnation, acker, view.now_ms);
@@ -276,8 +276,8 @@ fn push(view: &View<'_>, server: &Server) -> Option<NextStep> {
     })
 }
 
-/// After the others' accounts, so that nothing that is ordered later opens what is locked here. An epoch that opens on this server again
-/// finds its locks as they were. While it fails, all else goes on.
+/// Locks out the accounts that the goal names. It runs after `SettleAccounts`, which could unlock them again. The locks
+/// remain if a new epoch opens on this server. A failure does not block other steps.
 fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     let known = view.memory.locked_out.as_ref();
     let is_done = known.is_some_and(|(life, accounts)| {
@@ -293,7 +293,7 @@ fn lock_out(view: &View<'_>, order: &Order<'_>) -> Option<NextStep> {
     (!waits).then(|| view.attempt(action))
 }
 
-/// Starts work unless some is under way or it failed a moment ago.
+/// Starts background work, unless other work is running or this work has just failed.
 fn work(view: &View<'_>, work: Work) -> NextStep {
     if let Some(current) = &view.memory.work {
         return match current {

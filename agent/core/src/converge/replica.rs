@@ -18,22 +18,23 @@ use crate::{
     persisted::{Primaryship, Record},
 };
 
-/// A source that is still draining refuses replicas that are ahead of it: only after this is a copy made.
+/// How long the source must refuse a replica before it is cloned. A source still applying its relay log refuses
+/// replicas that are ahead.
 const FATAL_PATIENCE_MS: u64 = 10_000;
-/// The same for one that acknowledges: if others did so in its place, it would be told by now that it need not.
+/// How long the source must refuse an acker before it is cloned. By then it would know if another acker took over.
 const ACKER_PATIENCE_MS: u64 = 60_000;
-/// Between two starts of an IO thread that the source refuses.
+/// The delay between restarts of an IO thread that the source refuses.
 const REFUSED_RETRY_MS: u64 = 200;
-/// A thread that was just started shows a little later whether it acknowledges.
+/// How long a newly started IO thread may take to show its semi-sync status.
 const SEMI_SYNC_SETTLED_MS: u64 = 2_000;
 
-/// Who need not acknowledge connects so much later: writers wait for those who do, and share their disks and processors.
+/// Replicas that are not ackers delay connecting by this much: writes wait for the ackers, which need disk and CPU.
 const OTHERS_FIRST_MS: u64 = 300;
 
 /// The applier's errors for a relay log that it cannot read: at its start, and later.
 const RELAY_LOG_DAMAGED: [u32; 2] = [13117, 13121];
 
-/// The order to replicate.
+/// The parameters of the `Replica` goal.
 pub(super) struct Order<'a> {
     pub(super) source: &'a Endpoint,
     pub(super) acker: bool,
@@ -45,7 +46,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if let Some(step) = doubt_data(view) {
         return step;
     }
-    // Cutting a tail, starting and copying need the disk.
+    // Truncating the binary log, starting mysqld and cloning all need a working disk.
     if view.observed.is_down() && view.observed.has_bad_disk() {
         return NextStep::blocked(
             "mysqld's disk is full, stalled or failing: free up space or check the device; the agent will then start mysqld",
@@ -81,7 +82,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if let Some(step) = connect(view, order, server) {
         return step;
     }
-    // Source-side semi-sync would make its own applier wait; it is switched off once the replica may be of use as an acker.
+    // Source-side semi-sync would block the applier. It is disabled after connecting, so acknowledging starts first.
     if server.source_semi_sync {
         return view.attempt(Action::DisableSourceSemiSync);
     }
@@ -91,7 +92,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     if let Some(step) = settle_accounts(view) {
         return step;
     }
-    // It opens the server for a moment, for which a switchover would wait.
+    // Updating users briefly makes the server writable, which would delay a switchover to this tablet.
     if order.candidacy == Candidacy::None
         && let Some(step) = settle_users(view)
     {
@@ -106,7 +107,7 @@ pub(super) fn step(view: &View<'_>, order: &Order<'_>) -> NextStep {
     }
 }
 
-/// It runs closed, nothing waits in it, it follows another source or none, and nobody waits for it.
+/// Whether to let ackers connect first: this tablet is no acker, is read-only and idle, and is not on this source yet.
 fn lets_others_go_first(view: &View<'_>, order: &Order<'_>) -> bool {
     let is_idle = |server: &Server| {
         let channel = server.channel.as_ref();
@@ -118,7 +119,7 @@ fn lets_others_go_first(view: &View<'_>, order: &Order<'_>) -> bool {
         && view.observed.server.as_ref().is_some_and(is_idle)
 }
 
-/// A former primary: down, it may hold a tail that a start would commit; running, it may hold one that is committed.
+/// Handles a former primary's lost transactions, which a start would commit, or which a running mysqld has committed.
 fn end_primaryship(
     view: &View<'_>,
     order: &Order<'_>,
@@ -147,7 +148,7 @@ fn end_primaryship(
             kept,
             epoch: primaryship.epoch,
         })),
-        // What is missing may come back with its tail.
+        // Keep the record of having been primary: missing data may reappear, with their lost transactions.
         Process::Absent | Process::Down { .. } | Process::Held { .. } => None,
     }
 }
@@ -185,7 +186,7 @@ fn end_running(view: &View<'_>, primaryship: &Primaryship, kept: &GtidSet) -> Op
     Some(view.attempt(Action::KillMysqld))
 }
 
-/// Closed, and without what a fence left behind.
+/// Makes mysqld read-only, and undoes what fencing left: offline mode and the marker files.
 fn settle(view: &View<'_>, server: &Server) -> Option<NextStep> {
     if !server.super_read_only {
         return Some(view.attempt(Action::CloseServer));
@@ -202,7 +203,7 @@ fn settle(view: &View<'_>, server: &Server) -> Option<NextStep> {
     None
 }
 
-/// Transactions of its own that nobody kept.
+/// Errant transactions: those written on this server that no failover kept.
 fn own_errant(view: &View<'_>, order: &Order<'_>, server: &Server) -> GtidSet {
     let mut own = server.executed.of_server(&server.server_uuid);
     if let Some(primaryship) = &view.persisted.primaryship {
@@ -211,17 +212,17 @@ fn own_errant(view: &View<'_>, order: &Order<'_>, server: &Server) -> GtidSet {
     own.subtract(&kept(order.history))
 }
 
-/// The server that a connection to the source of this order has reached, if there was one.
+/// The `server_uuid` of the desired source, if the channel has connected to it.
 fn reached<'a>(order: &Order<'_>, server: &'a Server) -> Option<&'a str> {
     let channel = server.channel.as_ref()?;
     let is_source = channel.source == *order.source;
     channel.source_uuid.as_deref().filter(|_| is_source)
 }
 
-/// Transactions of ended epochs that nobody kept, which this tablet had received before it heard of the end. Within an epoch only
-/// its primary writes, so that whatever else is not in the start of the epoch is such.
+/// Transactions of ended epochs that this tablet received but the failover did not keep. Only the primary writes in an
+/// epoch, so these are all that are neither the current primary's nor in the epoch's starting GTID set.
 fn unkept(order: &Order<'_>, server: &Server, primary: &str) -> GtidSet {
-    // What was there before the first epoch is in the start of none.
+    // In the first epoch there is no history, and existing transactions must not count as lost.
     if order.history.is_empty() {
         return GtidSet::new();
     }
@@ -229,14 +230,14 @@ fn unkept(order: &Order<'_>, server: &Server, primary: &str) -> GtidSet {
     beyond.subtract(&server.received.of_server(primary))
 }
 
-/// Once applied they cannot be undone, and a tablet that has them differs from all others. Written down, because the thread by which
-/// they are recognised is stopped for the copy.
+/// Records that a clone is needed if the tablet has transactions that the failover did not keep, as they cannot be
+/// undone. This is persisted because detecting them needs the IO thread, which is stopped for the clone.
 fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let is_on = |channel: &Channel| channel.io == ThreadState::On;
     if view.persisted.clone_reason.is_some() || !server.channel.as_ref().is_some_and(is_on) {
         return None;
     }
-    // The copy would take away what perhaps nobody else acknowledged: it comes when this tablet counts as acker no more.
+    // An acker may hold the only copy of an acknowledged write, so it is cloned only after it stops being an acker.
     if order.acker {
         return None;
     }
@@ -248,7 +249,8 @@ fn tell_unkept(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<Ne
     })
 }
 
-/// It has what it cannot apply. Where it acknowledges, that may be what nobody else received: the copy comes when it does so no more.
+/// Records that a clone is needed if the applier is stuck. Not for an acker, whose relay log may have writes that no
+/// other replica has.
 fn tell_stuck(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let is_known = view.persisted.clone_reason.is_some();
     if is_known || order.acker || !view.memory.copy_is_due(view.now_ms) {
@@ -279,8 +281,8 @@ fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) ->
 }
 
 fn clone_reason(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<String> {
-    // What it acknowledged may be nowhere else; and commits that wait for it would keep its donor waiting. Where it has lost that already,
-    // or never gets what it lacks, only a copy may be what makes it acknowledge again.
+    // An acker may hold the only copy of a write, and commits waiting for it would block the donor. It is cloned only
+    // if it has already lost its data, or needs purged binary logs: then only a clone lets it acknowledge again.
     if order.acker && !view.persisted.replaced {
         let is_purged = |text: &String| text.contains("purged");
         let is_applied = server.executed.contains(&server.received);
@@ -300,7 +302,7 @@ fn clone_reason(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<S
     refusal(view, server, FATAL_PATIENCE_MS)
 }
 
-/// Why the source has refused this tablet for so long.
+/// The source's error, if the source has been refusing this tablet for at least `patience_ms`.
 fn refusal(view: &View<'_>, server: &Server, patience_ms: u64) -> Option<String> {
     let since_ms = view.memory.io_fatal_since_ms?;
     let (code, text) = server.channel.as_ref()?.io_error.as_ref()?;
@@ -308,7 +310,7 @@ fn refusal(view: &View<'_>, server: &Server, patience_ms: u64) -> Option<String>
         .then(|| format!("the replication source refuses this tablet: {text} (error {code})"))
 }
 
-/// Replaces the data. The shell refuses where the donor lacks anything but the errant transactions.
+/// Replaces the data with a clone of the source. The supervisor refuses if that would lose any but errant transactions.
 fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> NextStep {
     if server
         .channel
@@ -317,7 +319,7 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> Ne
     {
         return view.attempt(Action::StopIoThread);
     }
-    // From here on it answers for nothing, and nothing but a copy makes it a replica again.
+    // After this record, failovers ignore this tablet, and only a clone makes it a replica again.
     if view.persisted.clone_reason.is_none() || !view.persisted.replaced {
         return NextStep::record(Record::CloneBegins {
             reason: reason.to_owned(),
@@ -327,7 +329,8 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> Ne
         return NextStep::blocked(format!("{reason}; the last copy failed: {error}"));
     }
     let mut may_lose = own_errant(view, order, server);
-    // Whoever waits for a copy connects to no primary of a later epoch: nothing of it is here, and everything beyond its start is lost.
+    // A tablet that awaits a clone has not connected to a later epoch's primary, so all it has beyond that epoch's
+    // start is lost.
     let primary = reached(order, server).or(view.persisted.clone_reason.as_ref().map(|_| ""));
     if let Some(primary) = primary {
         may_lose = may_lose.union(&unkept(order, server, primary));
@@ -345,21 +348,21 @@ fn copy(view: &View<'_>, order: &Order<'_>, server: &Server, reason: &str) -> Ne
     step
 }
 
-/// The channel: to the right source, acknowledging as desired, running.
+/// Points the channel at the desired source, sets semi-sync as desired, and starts the IO thread.
 fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextStep> {
     let Some(channel) = &server.channel else {
         return Some(view.attempt(Action::ConfigureChannel {
             source: order.source.clone(),
         }));
     };
-    // An account of an older address; or another tablet's, whose data were copied by hand.
+    // The channel's account may be that of an earlier address, or of another tablet whose data were copied by hand.
     if channel.source != *order.source || !channel.own_account {
         return Some(repoint(view, order, server, channel));
     }
     if let Some(step) = vouch(view, server) {
         return Some(step);
     }
-    // On disk before the first acknowledgement. Where it may have forgotten some, only catching up changes that.
+    // Save this before the first acknowledgement. A tablet that may have lost acknowledged writes must catch up first.
     if order.acker && view.persisted.acking.is_none() && !view.persisted.replaced {
         return Some(acks(view, server));
     }
@@ -381,9 +384,9 @@ fn connect(view: &View<'_>, order: &Order<'_>, server: &Server) -> Option<NextSt
     }
 }
 
-/// Host, port and account only, with the SQL thread running: else the CHANGE throws away what is received and not yet applied. The thread may stop
-/// on an error at this very moment; so what it acknowledged counts as forgotten until it is seen to be still there. Where it has
-/// stopped, only other data help, and the source has all of it.
+/// Changes only the channel's host, port and account. The SQL thread must be running, or CHANGE REPLICATION SOURCE
+/// discards the unapplied relay log. It could fail at just that moment, so the relay log counts as lost until it is
+/// seen to be intact. If the thread has already failed, only a clone helps, and the source has everything.
 fn repoint(view: &View<'_>, order: &Order<'_>, server: &Server, channel: &Channel) -> NextStep {
     if channel.io != ThreadState::Off {
         return view.attempt(Action::StopIoThread);
@@ -416,8 +419,8 @@ fn start_io(view: &View<'_>, channel: &Channel) -> NextStep {
     }
 }
 
-/// Once it has caught up, it answers for what it acknowledged and will acknowledge. Also where it acknowledges nothing yet: from the moment
-/// on in which it is to, a failover may need its answer.
+/// Once the replica has caught up, records that failovers can rely on it. This is also done if it is not an acker yet,
+/// because a failover may need it from the moment that it becomes one.
 fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> NextStep {
     let Some(channel) = &server.channel else {
         return NextStep::rest();
@@ -438,14 +441,14 @@ fn remember(view: &View<'_>, order: &Order<'_>, server: &Server) -> NextStep {
     }
 }
 
-/// Of a primary that is open, or was chosen: it has everything that was ever acknowledged. Heartbeats tell nothing, for a source also sends
-/// them while it passes over what the replica has, before the first transaction that it lacks.
+/// Whether the replica has all that its source, an open or chosen primary, had executed, and so every acknowledged
+/// write. Heartbeats prove nothing: a source also sends them while it skips transactions that the replica has.
 fn has_caught_up(server: &Server, channel: &Channel) -> bool {
     let has_all = |theirs: &GtidSet| server.received.contains(theirs);
     channel.io == ThreadState::On && channel.source_executed.as_ref().is_some_and(has_all)
 }
 
-/// The binary log that others are to replicate from is begun while writes go on.
+/// A switchover candidate starts a new binary log in advance, while the old primary still accepts writes.
 fn prepare(view: &View<'_>) -> NextStep {
     if view.memory.prepared == Some(view.generation) || view.memory.work.is_some() {
         return NextStep::rest();

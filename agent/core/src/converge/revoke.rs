@@ -4,13 +4,13 @@
 use super::{NextStep, View, doubt_data, fence, keep_applying, running, vouch};
 use crate::{action::Action, claims};
 
-/// A mysqld that does not answer may still acknowledge: after this it is killed, for a dead acker acknowledges nothing.
+/// An unresponsive mysqld may still acknowledge writes, so it is killed after this time.
 const PATIENCE_MS: u64 = 2_000;
-/// Failures of STOP after which mysqld is killed.
+/// mysqld is killed after this many failures to stop the IO thread.
 const STOPS_BEFORE_KILL: u32 = 2;
 
 pub(super) fn step(view: &View<'_>) -> NextStep {
-    // A primary that is told to revoke is fenced: its own commits are what must not be acknowledged.
+    // A primary that is told to revoke is fenced instead, because its own commits must not succeed.
     if view.persisted.primaryship.is_some()
         && (view.observed.is_down() || !claims::is_closed(view.observed))
     {
@@ -32,14 +32,14 @@ pub(super) fn step(view: &View<'_>) -> NextStep {
         .unwrap_or_else(NextStep::rest)
 }
 
-/// It answered before and does not now. One that is starting cannot acknowledge: replication starts by command only.
+/// Whether mysqld has stopped responding. While starting it cannot acknowledge: replication never starts by itself.
 fn is_hung(view: &View<'_>) -> bool {
     !view.observed.is_down()
         && view.observed.unresponsive_ms.is_some()
         && view.goal_age_ms() >= PATIENCE_MS
 }
 
-/// STOP whatever state the thread shows: one that shows `connecting` reconnects and acknowledges.
+/// Stops the IO thread whatever state it shows: a thread in `connecting` would reconnect and acknowledge.
 fn stop(view: &View<'_>) -> NextStep {
     if view.memory.failures_of(&Action::StopIoThread) >= STOPS_BEFORE_KILL
         || view.memory.failures_of(&Action::KillMysqld) > 0

@@ -11,7 +11,7 @@ use crate::{action::Action, persisted::Record};
 
 const REASON: &str = "shards move to this replica set";
 
-/// None once the tablet has the old replica set's data.
+/// The next step of cloning the old replica set, or `None` once the tablet has its data.
 pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<NextStep> {
     let Goal::Replica { source, .. } = &desired.goal else {
         return None;
@@ -19,7 +19,7 @@ pub(super) fn step(view: &View<'_>, desired: &Desired) -> Option<NextStep> {
     if !view.is_seeding {
         return None;
     }
-    // No tail is cut, because nothing that it wrote is kept.
+    // The binary log needs no truncating, because all of this tablet's data will be replaced.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
         return Some(NextStep::record(Record::PrimaryshipOver));
     }

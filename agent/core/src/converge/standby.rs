@@ -6,12 +6,13 @@ use super::{NextStep, View, running, settle_accounts, settle_users};
 use crate::{action::Action, observed::Process, persisted::Record};
 
 pub(super) fn step(view: &View<'_>) -> NextStep {
-    // Before mysqld is seen to run: the first epoch may begin at once, and a failover out of it needs who has forgotten nothing.
+    // Record this without waiting for mysqld: the first epoch may begin at once, and its failover needs tablets
+    // recorded as intact.
     let has_data = view.observed.process != Process::Absent;
     if has_data && view.persisted.replaced && view.persisted.clone_reason.is_none() {
         return NextStep::record(Record::NothingAcknowledged);
     }
-    // Its tail is judged against what was kept, and there is nothing to compare with yet.
+    // A former primary stays down, because it is not yet known which of its transactions were kept.
     if view.persisted.primaryship.is_some() && view.observed.is_down() {
         return NextStep::blocked(
             "this tablet was primary; its mysqld stays down until the coordinator reports which of its transactions were kept",

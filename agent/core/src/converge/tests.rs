@@ -36,7 +36,7 @@ mod unkept;
 const OWN: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 const OTHER: &str = "bbbbbbbb-0000-0000-0000-000000000000";
 
-/// `A` is this server, `B` another.
+/// Parses a GTID set in which `A` stands for this server's uuid, and `B` for another's.
 fn set(text: &str) -> GtidSet {
     text.replace('A', OWN).replace('B', OTHER).parse().unwrap()
 }
@@ -94,7 +94,7 @@ fn primary_goal() -> Goal {
     }
 }
 
-/// A host in epoch 4: a healthy acking replica that follows port 2, promised, nothing in the way.
+/// A model of a host. By default it is a healthy acker in epoch 4 that replicates from port 2.
 struct Host {
     observed: Observed,
     persisted: Persisted,
@@ -177,7 +177,7 @@ impl Host {
         host
     }
 
-    /// Open as primary of epoch 4 in this life of mysqld.
+    /// A host that is the open primary of epoch 4.
     fn primary() -> Self {
         let mut host = Self::replica();
         host.persisted.primaryship = Some(Primaryship {
@@ -211,7 +211,7 @@ impl Host {
         self.observed.server = None;
     }
 
-    /// A newer desired state, already promised.
+    /// Gives the host a newer desired state, with its promise already persisted.
     fn order(&mut self, epoch: u64, goal: Goal) {
         self.desired.epoch = Epoch(epoch);
         self.desired.generation = self.desired.generation.next();

@@ -3,10 +3,10 @@
 use super::*;
 
 const APPLIER: u64 = 1;
-/// The host's root user, or a backup.
+/// The id of a session that is no application, such as the host's root user or a backup.
 const OPERATOR: u64 = 2;
 
-/// Sessions from 10 on are clients; from 20 on they run a statement.
+/// Builds a lock. Session ids from 10 up are clients; those from 20 up are running a statement.
 fn lock(id: u64, mode: &str, is_granted: bool) -> Lock {
     Lock {
         object: if mode == ROW { ROW } else { "table d.t" }.to_owned(),
@@ -31,7 +31,7 @@ fn wants(id: u64, mode: &str) -> Lock {
     lock(id, mode, false)
 }
 
-/// An ALTER behind an idle reader, and a SELECT behind the ALTER.
+/// The locks of an ALTER that waits for an idle reader, and of a SELECT that waits for the ALTER.
 fn alter(by: u64) -> Vec<Lock> {
     vec![
         holds(by, "SHARED_UPGRADABLE"),
@@ -46,7 +46,7 @@ fn ids(kills: Vec<Kill>) -> Vec<u64> {
 }
 
 #[test]
-fn a_client_that_blocks_the_applier_is_ended_at_the_limit() {
+fn a_client_that_blocks_the_applier_is_killed_at_the_time_limit() {
     let (mut watch, locks) = (LockWatch::default(), alter(APPLIER));
     assert!(watch.look(&locks, 5_000, 1_000).is_empty());
     assert!(watch.look(&locks, 5_000, 5_999).is_empty());
@@ -54,7 +54,7 @@ fn a_client_that_blocks_the_applier_is_ended_at_the_limit() {
 }
 
 #[test]
-fn each_wait_of_the_applier_has_the_whole_limit() {
+fn the_time_limit_restarts_for_each_lock_wait_of_the_applier() {
     let (mut watch, mut locks) = (LockWatch::default(), alter(APPLIER));
     watch.look(&locks, 5_000, 0);
     locks[1].event += 1;
@@ -64,7 +64,7 @@ fn each_wait_of_the_applier_has_the_whole_limit() {
 }
 
 #[test]
-fn only_clients_whose_locks_conflict_with_the_applier_are_ended() {
+fn only_clients_whose_locks_conflict_with_the_applier_are_killed() {
     let elsewhere = Lock {
         object: "table d.other".to_owned(),
         ..holds(11, "SHARED_READ")
@@ -89,7 +89,7 @@ fn only_clients_whose_locks_conflict_with_the_applier_are_ended() {
 }
 
 #[test]
-fn a_running_statement_is_ended_before_its_connection() {
+fn a_running_statement_is_killed_before_its_connection() {
     let mut watch = LockWatch::default();
     let locks = [
         wants(APPLIER, "EXCLUSIVE"),
@@ -104,7 +104,7 @@ fn a_running_statement_is_ended_before_its_connection() {
 }
 
 #[test]
-fn a_row_lock_is_ended_before_innodb_gives_the_wait_up() {
+fn a_row_lock_holder_is_killed_before_innodbs_lock_wait_timeout() {
     let (mut watch, locks) = (LockWatch::default(), [wants(APPLIER, ROW), holds(10, ROW)]);
     watch.look(&locks, 3_600_000, 0);
     assert_eq!(ids(watch.look(&locks, 3_600_000, 45_000)), [10]);
@@ -118,7 +118,7 @@ fn queue_after(locks: &[Lock], waited_ms: u64) -> Option<LockQueue> {
 }
 
 #[test]
-fn a_queue_names_the_idle_reader_and_not_the_alter_behind_it() {
+fn a_lock_queue_blames_the_idle_reader_and_not_the_waiting_alter() {
     assert_eq!(queue_after(&alter(21), 0), None);
     let expected = LockQueue {
         object: "table d.t".to_owned(),
@@ -138,7 +138,7 @@ fn a_queue_names_the_idle_reader_and_not_the_alter_behind_it() {
 }
 
 #[test]
-fn a_holder_that_waits_for_another_table_is_followed_there() {
+fn the_root_blocker_is_found_through_a_holder_that_waits_for_another_table() {
     let other = |lock: Lock| Lock {
         object: "table d.other".to_owned(),
         ..lock

@@ -74,15 +74,15 @@ fn server(states: &[(u64, &str, SchemaChangeState)]) -> Server {
     }
 }
 
-/// Else a tablet that its source refuses would look well again with each try, and never count as lost.
+/// Otherwise a tablet that its source refuses would look healthy at each retry, and never count as lost.
 #[test]
-fn a_thread_that_the_source_refuses_does_not_run() {
+fn an_io_thread_that_the_source_refuses_is_not_reported_as_running() {
     use ThreadState::{Connecting, Off, On};
     for (io, refused, told) in [
         (On, false, On),
         (On, true, Connecting),
         (Connecting, true, Connecting),
-        // It has stopped: a failover relies on that.
+        // A stopped thread is still reported as stopped, because a failover relies on that.
         (Off, true, Off),
     ] {
         let channel = Channel {
@@ -109,9 +109,9 @@ fn a_thread_that_the_source_refuses_does_not_run() {
     }
 }
 
-/// Nobody could replace a primary that always seems to start.
+/// A primary that always appeared to be starting would never be replaced.
 #[test]
-fn a_primary_without_data_will_not_start() {
+fn a_primary_without_data_is_not_reported_as_starting() {
     let mut observed = Observed {
         boot_id: String::new(),
         process: Process::Absent,
@@ -150,7 +150,7 @@ fn a_primary_without_data_will_not_start() {
 }
 
 #[test]
-fn a_schema_change_has_ended_when_it_has_in_every_schema() {
+fn a_schema_change_is_reported_only_when_it_has_finished_in_every_schema() {
     use SchemaChangeState::{Done, Failed, Started};
     let desired = desired(primary(vec![task(1, "a"), task(1, "b")]));
     let failed = Failed { error: "no".into() };

@@ -12,7 +12,7 @@ use super::functions::varying_call;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verb {
     CreateTable,
-    /// Also CREATE INDEX and CREATE TRIGGER.
+    /// ALTER TABLE, CREATE INDEX or CREATE TRIGGER.
     AlterTable,
     /// DROP TABLE and TRUNCATE.
     RemoveRows,
@@ -20,43 +20,43 @@ pub enum Verb {
     Other,
 }
 
-/// Names of columns are in lower case.
+/// The effects of one DDL statement. Column names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changes {
     pub verb: Verb,
-    /// Only [`Verb::RemoveRows`] has several.
+    /// The affected tables. Only [`Verb::RemoveRows`] has more than one.
     pub tables: Vec<Vec<u8>>,
-    /// From the name before the statement to the name after it.
+    /// Renamed tables, as pairs of the name before and the name after the whole statement.
     pub renames: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The unique keys that it adds over columns.
+    /// The unique keys that the statement adds, except those on expressions.
     pub unique_keys: Vec<Vec<KeyPart>>,
-    /// `AUTO_INCREMENT = n`
+    /// The value of the table option `AUTO_INCREMENT = n`.
     pub next_id: Option<u64>,
-    /// It is DROP TABLE.
+    /// Whether the statement is DROP TABLE.
     pub drops: bool,
-    /// It is CREATE TABLE .. SELECT.
+    /// Whether the statement is CREATE TABLE .. SELECT.
     pub has_query: bool,
-    /// `columns` are all that the table has.
+    /// Whether `columns` lists every column of the table.
     pub(super) has_all_columns: bool,
     pub(super) columns: Vec<ColumnDefinition>,
-    /// Those that are dropped or renamed.
+    /// The columns that are dropped or renamed.
     pub(super) gone_columns: Vec<String>,
-    /// Of CONVERT TO CHARACTER SET.
+    /// The collation that CONVERT TO CHARACTER SET converts to.
     pub(super) converts_to: Option<String>,
-    /// The default that ALTER TABLE sets, which holds for the columns of the same statement already.
+    /// The table's default collation if ALTER TABLE sets it. It already applies to the columns in the same statement.
     pub(super) collation: Option<String>,
     /// All its clauses, for the checks that need more than these fields.
     pub(super) actions: Vec<Action>,
     pub(super) cascades: Vec<Cascade>,
     /// The columns that a new trigger assigns.
     pub(super) trigger_sets: Vec<String>,
-    /// A function of that trigger which has another value in each shard.
+    /// A function that the new trigger calls, and that returns a different value in each shard.
     pub(super) trigger_varies: Option<String>,
-    /// What a server's own names for its new indexes and constraints contain, where it gives them none.
+    /// For each unnamed new index or constraint, a substring of the name that MySQL will generate for it.
     unnamed: Vec<String>,
 }
 
-/// A foreign key by which a server changes or deletes rows itself.
+/// A foreign key with an action, such as CASCADE, by which MySQL itself changes or deletes rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cascade {
     pub columns: Vec<String>,
@@ -75,7 +75,7 @@ impl Changes {
         self.columns.iter().find(|it| it.name.lowercase() == name)
     }
 
-    /// Whether it may give columns of its table a type or a collation.
+    /// Whether the statement may set the type or collation of a column.
     pub fn sets_types(&self) -> bool {
         self.verb == Verb::CreateTable || !self.columns.is_empty() || self.converts_to.is_some()
     }
@@ -84,7 +84,7 @@ impl Changes {
         Self::read_in(&CompiledKeyspace::default(), sql, options)
     }
 
-    /// Its tables are spelled as in the vschema.
+    /// Like `read`, but returns table names as the vschema spells them.
     pub fn read_in(vschema: &CompiledKeyspace, sql: &[u8], options: &LexOptions) -> Self {
         Self::of(&DdlStatement::parse(sql, options), vschema, options)
     }
@@ -135,7 +135,7 @@ impl Changes {
         changes
     }
 
-    /// Whether it drops or renames a column.
+    /// Whether the statement drops or renames a column.
     pub fn removes_columns(&self) -> bool {
         !self.gone_columns.is_empty()
     }
@@ -144,8 +144,8 @@ impl Changes {
         self.verb == Verb::AlterTable && !self.unnamed.is_empty()
     }
 
-    /// Whether an index or constraint with this name may be one that the statement adds. A shard that has one which the last shard lacks
-    /// has run the statement before, and would add a second one.
+    /// Whether `name` may be the generated name of an index or constraint that the statement adds. A shard that has one
+    /// which the last shard lacks has already run the statement, and would add a duplicate.
     pub fn is_done_by(&self, name: &str) -> bool {
         self.unnamed
             .iter()
@@ -231,7 +231,7 @@ pub(super) fn collation(encoding: &Encoding) -> Option<String> {
     if let Some(collation) = &encoding.collation {
         return Some(collation.lowercase());
     }
-    // With the attribute BINARY it is a `_bin` collation, of a character set that may not be named.
+    // The BINARY attribute selects a `_bin` collation, whose character set need not be named here.
     if encoding.is_binary {
         return Some("BINARY".to_owned());
     }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn renames_lead_from_the_first_name_to_the_last() {
+    fn chained_renames_map_each_original_name_to_its_final_name() {
         for (sql, expected) in [
             ("RENAME TABLE a TO old, s.new TO `a`", "a>old new>a"),
             ("RENAME TABLE a TO x, b TO a, x TO b", "a>b b>a"),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trigger_sets_what_stands_left_of_its_assignments() {
+    fn a_trigger_sets_only_the_columns_on_the_left_of_its_assignments() {
         let changes = read(
             "CREATE TRIGGER g BEFORE INSERT ON s.t FOR EACH ROW BEGIN IF NEW.a = 1 THEN SET NEW.b = IF(1, NEW.c = 1, 0); END IF; \
              SET @x = NEW.d, new.`E` := 2; END",

@@ -12,17 +12,17 @@ use super::functions::varying_call;
 use super::proof::Proof;
 use crate::sharding::{Column, ColumnKind, Keys, UniqueKey};
 
-/// A table as the servers have it now.
+/// A table's current definition and state on the servers.
 #[derive(Debug, Clone, Default)]
 pub struct TableFacts {
     pub name: Vec<u8>,
-    /// Empty: there is no such table.
+    /// Empty if the table does not exist.
     pub columns: Vec<Column>,
-    /// The default of its columns.
+    /// The table's default collation.
     pub collation: String,
-    /// The indexes of the shards in which it has rows.
+    /// The indexes of the shards in which the table has rows.
     pub filled_shards: Vec<usize>,
-    /// Their bodies.
+    /// The bodies of the table's triggers.
     pub triggers: Vec<Vec<u8>>,
     pub cascades: Vec<Cascade>,
 }
@@ -66,7 +66,7 @@ pub fn check_statement(
             ));
         }
     }
-    // The server refuses it, or does nothing.
+    // CREATE TABLE for an existing table needs no check: MySQL refuses it, or does nothing.
     let exists = changes.verb == Verb::CreateTable && !facts.columns.is_empty();
     let Some(entry) = vschema.table(&facts.name).filter(|_| !exists) else {
         return Ok(());
@@ -107,7 +107,7 @@ pub fn check_statement(
     check_key_columns(changes, vschema, facts, entry)
 }
 
-/// The columns of a table's vindexes must stay, and keep their values.
+/// Checks that the DDL neither removes a column of the table's vindexes nor changes its values.
 fn check_key_columns(
     changes: &Changes,
     vschema: &CompiledKeyspace,
@@ -170,7 +170,7 @@ fn is_cascaded(
     column: &String,
     is_primary: bool,
 ) -> bool {
-    // A parent whose sharding key changes stays in its shard, or the UPDATE is refused.
+    // Cascading a sharded parent's key is safe: the parent row stays in its shard, or its UPDATE is refused.
     let is_spread = |parent: &[u8]| {
         vschema
             .table(parent)
@@ -208,7 +208,7 @@ fn placement(entry: &CompiledTable) -> impl PartialEq {
     (&entry.kind, &entry.pinned, primary)
 }
 
-/// `sets` are the columns that the trigger assigns.
+/// Checks a trigger against the table's vschema entry. `sets` are the columns that the trigger assigns.
 fn check_trigger(
     facts: &TableFacts,
     entry: &CompiledTable,
@@ -238,7 +238,7 @@ fn check_trigger(
     }
 }
 
-/// Whether each value stays the same, and equal to the same others.
+/// Whether the new column definition keeps each value unchanged, and keeps which values compare as equal.
 fn keeps_values(old: &Column, new: &ColumnDefinition, table_collation: &str) -> bool {
     let type_name = new.type_name.to_lowercase();
     let (type_name, is_unsigned) = match type_name.as_str() {
@@ -322,7 +322,7 @@ fn check_new_column(
     Ok(())
 }
 
-/// Checks a table that gets another vschema entry; `before` is None if it had none. Returns what its rows have to prove.
+/// Checks a table's new vschema entry; `before` is the old one, if any. Returns the checks for its existing rows.
 pub fn check_entry<'a>(
     vschema: &CompiledKeyspace,
     facts: &TableFacts,
@@ -372,7 +372,7 @@ pub fn check_entry<'a>(
     Ok(proofs)
 }
 
-/// A warning for each unique key that holds only within a shard.
+/// A warning for each unique key that is enforced only within each shard.
 pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -> Vec<String> {
     let (table, Some(primary)) = (facts.name(), entry.primary()) else {
         return Vec::new();
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn types_of_keys_change_only_in_empty_tables() {
+    fn a_vindex_columns_type_may_change_only_while_the_table_is_empty() {
         for sql in [
             "ALTER TABLE member MODIFY id VARCHAR(20)",
             "ALTER TABLE member MODIFY id INT UNSIGNED",
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn ddl_that_would_hide_later_rows_is_always_refused() {
+    fn ddl_that_would_make_future_rows_unfindable_is_refused_even_for_empty_tables() {
         for sql in [
             "CREATE TABLE plain (meta_id INT, KEY id (meta_id))",
             "ALTER TABLE plain RENAME COLUMN id TO key_id",
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_to_prove_what_is_new_in_an_entry() {
+    fn existing_rows_are_checked_only_for_what_a_vschema_entry_adds() {
         let vschema = vschema();
         let [member, plain, land] =
             [&b"member"[..], b"plain", b"land"].map(|it| vschema.table(it).unwrap());

@@ -17,19 +17,19 @@ use super::changes::Changes;
 use super::foreign;
 use super::functions::creates_unusable_function;
 
-/// One statement that is the same in every shard, but for the schema's name.
+/// A DDL statement that runs in every shard, differing only in the schema name.
 #[derive(Debug, Clone)]
 pub struct Definition<'a> {
     pub ddl: DdlStatement<'a>,
     qualifiers: Vec<Span>,
     done: Vec<u16>,
-    /// Tables whose columns may be others afterwards.
+    /// The tables whose columns the statement may change.
     pub tables: Vec<Vec<u8>>,
-    /// Servers answer with rows, as to ANALYZE TABLE.
+    /// Whether the statement returns rows, as ANALYZE TABLE does.
     pub has_rows: bool,
-    /// One of these tables is named without a keyspace, so it is one of the session's own.
+    /// Whether a table is named without a keyspace, and so belongs to the session's current keyspace.
     pub has_unqualified_table: bool,
-    /// It says TEMPORARY.
+    /// Whether the statement has the keyword TEMPORARY.
     pub is_temporary: bool,
     pub changes: Changes,
     pub source: Option<Source>,
@@ -39,12 +39,12 @@ pub struct Definition<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
     pub query: Span,
-    /// The statement that stores its rows, up to the table's name: INSERT, INSERT IGNORE or REPLACE.
+    /// The start of the statement that stores the query's rows: INSERT, INSERT IGNORE or REPLACE.
     pub verb: &'static str,
 }
 
 impl<'a> Definition<'a> {
-    /// Reads a statement that was sent to a sharded keyspace, and refuses what the shards cannot do one by one.
+    /// Parses DDL for a sharded keyspace, and refuses it if it cannot run on each shard separately.
     pub fn read(
         sql: &'a [u8],
         options: &LexOptions,
@@ -91,12 +91,12 @@ impl<'a> Definition<'a> {
         })
     }
 
-    /// The text for the shard with that schema, in which the connection is. A table that a query fills is created empty.
+    /// The SQL for the shard whose `schema` is the current database. CREATE TABLE .. SELECT creates an empty table.
     pub fn text(&self, schema: &str) -> Vec<u8> {
         self.edits(schema).apply(self.ddl.words().sql).bytes
     }
 
-    /// The query of CREATE TABLE .. SELECT for one shard, without rows. It tells the names of its columns.
+    /// The query of CREATE TABLE .. SELECT for one shard. It returns no rows, and is run to get its column names.
     pub fn source_text(&self, schema: &str) -> Option<Vec<u8>> {
         Some(
             self.edits(schema)
@@ -117,13 +117,13 @@ impl<'a> Definition<'a> {
         edits
     }
 
-    /// Errors of a server that say that the shard has been changed before.
+    /// The MySQL error codes which mean that a shard has already run this statement.
     pub fn done(&self) -> &[u16] {
         &self.done
     }
 
-    /// Whether a server's error says that the shard has been changed before. Where all shards say so there was nothing to
-    /// finish, and the error is the client's.
+    /// Whether an error code means that the shard has already run this statement. If all shards return such an error,
+    /// no run was interrupted, and the client gets the error.
     pub fn is_done(&self, code: u16) -> bool {
         self.done.contains(&code)
     }
@@ -133,7 +133,7 @@ fn refuse<T>(what: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Construct(what.into()))
 }
 
-/// Why the shards cannot do it one by one.
+/// The reason why this statement cannot run on each shard separately, if there is one.
 fn refused(statement: &Statement, ddl: &DdlStatement<'_>) -> Option<&'static str> {
     use ObjectKind as K;
     if statement.rest.is_some() {
@@ -150,7 +150,7 @@ fn refused(statement: &Statement, ddl: &DdlStatement<'_>) -> Option<&'static str
             "triggers that read or write other rows, which may be in other shards; do that in the application's transaction",
         ),
         (Kind::Ddl, K::Table | K::View | K::Index | K::Trigger) => None,
-        // A session that has chosen shards may have made them.
+        // Allow DROP: a session that targeted specific shards may have created these routines.
         (Kind::Ddl, K::Procedure | K::Function) if ddl.operation == Operation::Drop => None,
         (Kind::Ddl, K::Function) if creates_unusable_function(&ddl.words()) => Some(
             "stored functions that use tables, session variables, session state or a keyspace-qualified name, because they would see \
@@ -164,17 +164,17 @@ fn refused(statement: &Statement, ddl: &DdlStatement<'_>) -> Option<&'static str
     }
 }
 
-/// Whether the body of a trigger does more than to set values of its own row.
+/// Whether a trigger's body does more than set values of its own row.
 fn reaches_other_rows(text: Words<'_>) -> bool {
     text.positions().any(|at| match text.items[at].keyword {
         Keyword::Select | Keyword::Update | Keyword::Delete | Keyword::Call => true,
-        // They are functions, too.
+        // INSERT() and REPLACE() are also string functions.
         Keyword::Insert | Keyword::Replace => text.symbol(at + 1) != b'(',
         _ => false,
     })
 }
 
-/// The errors of a server that has done it already: of MySQL 9.7, when each statement is sent twice.
+/// The error codes for running this statement a second time, as observed with MySQL 9.7.
 fn done(ddl: &DdlStatement<'_>) -> Vec<u16> {
     use {ObjectKind as K, Operation as O};
     match (ddl.operation, ddl.object) {
@@ -198,14 +198,14 @@ fn done(ddl: &DdlStatement<'_>) -> Vec<u16> {
 fn done_by_action(action: &Action) -> &'static [u16] {
     use Action as A;
     match action {
-        // A column, an index, the primary key, a foreign key, a condition, a partition
+        // "Already exists" for a column, an index, the primary key, a foreign key, a check and a partition.
         A::Add(_) | A::AddPartition => &[1060, 1061, 1068, 1826, 3822, 1517],
-        // A column or index, a condition, any of both, a partition
+        // "Does not exist" for a column or index, a check, a constraint and a partition.
         A::DropColumn(_) | A::DropKey | A::DropForeignKey(_) | A::DropPartition => {
             &[1091, 3821, 3940, 1508]
         }
         A::RenameTable(_) => &[1050, 1146],
-        // A column, an index
+        // "Does not exist" for a column and for an index.
         A::Redefine(Some(_), _) | A::RenameColumn(..) | A::RenameIndex => &[1054, 1176],
         A::RemovePartitioning => &[1505],
         _ => &[],

@@ -7,7 +7,7 @@ use vt_vschema::{CompiledKeyspace, CompiledTable, ForeignKeyMode, TableKind};
 /// Pairs of a column and the parent's column.
 type KeyColumns = [(String, String)];
 
-/// Refuses the foreign keys of a table whose rows may lie apart from those that they refer to.
+/// Refuses a table's foreign keys if child and parent rows could be in different shards.
 pub fn check(
     statement: &DdlStatement<'_>,
     child: &[u8],
@@ -24,7 +24,7 @@ pub fn check(
     })
 }
 
-/// The same for a part of a table's definition.
+/// Like `check`, for a fragment of a table's definition given as text.
 pub fn check_foreign_keys(
     sql: &str,
     child: &str,
@@ -59,7 +59,8 @@ fn judge(
         );
     }
     let (Some(child), Some(parent)) = (vschema.table(child), vschema.table(parent)) else {
-        // Migrations make tables before a vschema names them. Should their rows lie apart then, the server refuses those rows.
+        // Migrations create tables before they are in the vschema. If a parent row is then in another shard, MySQL
+        // refuses the child.
         return Ok(());
     };
     match share_shard(columns, child, parent) {

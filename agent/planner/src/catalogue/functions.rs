@@ -12,13 +12,13 @@ use vt_sql::{
 
 /// The statements that read or change tables, or run others. SELECT counts only together with FROM.
 const STATEMENTS: &str = "update delete call table create drop alter";
-/// Their values are those of one connection or schema.
+/// Built-in functions whose result depends on the connection or its current schema.
 const OF_CONNECTION: &str = "last_insert_id row_count found_rows connection_id database schema user session_user system_user get_lock \
                              release_lock release_all_locks is_free_lock is_used_lock";
-/// In a trigger or function, a parenthesis may also follow these.
+/// Keywords that may precede a parenthesis in a trigger or function without being a function call.
 const OF_PROGRAMS: &str = "return elseif while until do set insert enum text blob";
 
-/// A name in lower case, and whether a schema stands before it.
+/// A called function's name in lower case, and whether it is qualified by a schema.
 pub type Call = (String, bool);
 
 fn with_words<T>(sql: &[u8], options: &LexOptions, read: impl FnOnce(&Words<'_>) -> T) -> T {
@@ -26,7 +26,7 @@ fn with_words<T>(sql: &[u8], options: &LexOptions, read: impl FnOnce(&Words<'_>)
     read(&Words { sql, items: &items })
 }
 
-/// The names before parentheses that MySQL itself does not know. Some may be those of tables.
+/// The possible calls of stored functions: names before a parenthesis that are not built in. Some may be table names.
 pub fn called_functions(sql: &[u8], options: &LexOptions) -> Vec<Call> {
     with_words(sql, options, |text| {
         let is_call = |at: &usize| {
@@ -50,7 +50,7 @@ pub(crate) fn varying_call(sql: &[u8], options: &LexOptions) -> Option<String> {
     builtin.or_else(|| Some(called_functions(sql, options).into_iter().next()?.0))
 }
 
-/// The names of those functions that cannot run in just any shard. `all` has each name with its body, if that can be read.
+/// The stored functions whose result depends on the shard that runs them. `all` has each name and, if readable, body.
 pub fn unusable_functions(all: &[(String, Option<Vec<u8>>)]) -> BTreeSet<String> {
     let options = LexOptions::default();
     let mut unusable = BTreeSet::new();
@@ -78,7 +78,7 @@ fn is_qualified(text: &Words<'_>, at: usize) -> bool {
     at > 0 && text.symbol(at - 1) == b'.'
 }
 
-/// The same for a whole CREATE FUNCTION, where more can be seen: a name behind SET that was not declared is a system variable.
+/// Whether CREATE FUNCTION defines a shard-dependent function. SET of an undeclared name counts as a system variable.
 pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
     let parameters = (0..text.items.len())
         .skip_while(|at| !text.is(*at, "function"))
@@ -100,7 +100,7 @@ pub(super) fn creates_unusable_function(text: &Words<'_>) -> bool {
         })
 }
 
-/// Whether the body of a function, which begins here, uses a table or the session's state.
+/// Whether the function body that begins at `from` uses a table or the session's state.
 fn depends_on_shard(text: &Words<'_>, from: usize) -> bool {
     let all = || from..text.items.len();
     let arguments = all().filter(|at| {
@@ -119,7 +119,7 @@ fn depends_on_shard(text: &Words<'_>, from: usize) -> bool {
                 true
             }
             true => text.is_any(at, OF_CONNECTION),
-            // They are functions, too.
+            // INSERT() and REPLACE() are also string functions.
             false => text.is_any(at, "insert replace"),
         })
 }

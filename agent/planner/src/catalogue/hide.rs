@@ -33,7 +33,7 @@ impl Rewriter<'_> {
         let select = format!("SELECT * FROM {text} WHERE {condition}");
         let start = self.tree.span(node).start;
         if start < name.start {
-            // `TABLE information_schema.tables`
+            // The statement has the form `TABLE information_schema.tables`.
             self.edits.replace(Span::new(start, name.end), select);
             return;
         }
@@ -45,7 +45,7 @@ impl Rewriter<'_> {
         self.edits.replace(name, derived);
     }
 
-    /// What the rows of a table have to fulfil.
+    /// The WHERE condition that hides the other shards' rows in this table.
     fn condition(&self, id: TableId) -> Option<String> {
         let listed = self.replaced(id)?;
         let hidden = match listed.is_of_file {
@@ -55,14 +55,14 @@ impl Rewriter<'_> {
         Some(format!("{} NOT IN {hidden}", listed.owner))
     }
 
-    /// A table in which rows of other shards would be seen.
+    /// The `information_schema` table that `id` refers to, if it must be filtered to hide other shards.
     fn replaced(&self, id: TableId) -> Option<&'static Listed> {
         let listed = self.listed(self.names.table(id).source)?;
         let is_whole = self.place.hidden().next().is_none() || self.is_fixed(id, listed.owner);
         (!is_whole).then_some(listed)
     }
 
-    /// Whether the query says of which schema it wants rows.
+    /// Whether the query already restricts this table to specific schemas.
     fn is_fixed(&self, id: TableId, owner: &str) -> bool {
         let is_owner = |name: Span| {
             let name = name.name_of(self.sql);
@@ -93,8 +93,8 @@ impl Rewriter<'_> {
         })
     }
 
-    /// A column. Servers take the name of a table of `information_schema` in any case, and its schema before it; what stands in
-    /// its place has one name.
+    /// Rewrites a column reference. MySQL accepts an `information_schema` table's name in any case and with its schema,
+    /// but the derived table that replaces it has exactly one alias.
     pub fn column(&mut self, id: NodeId, wanted: WantedName) {
         let names = self.path(id);
         let Some(last) = names.last() else {
@@ -119,7 +119,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// `tables.*`
+    /// Rewrites a qualified star, such as `tables.*`, to use the derived table's alias.
     pub fn star(&mut self, id: NodeId) {
         let names = self.path(id);
         let (Some(first), Some(last)) = (names.first(), names.last()) else {
@@ -133,7 +133,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// The alias that a table gets here.
+    /// The alias of the derived table that replaces this table, if the query gives it none.
     fn alias(&self, id: TableId) -> Option<Vec<u8>> {
         let table = self.names.table(id);
         let Source::Stored { name, .. } = table.source else {

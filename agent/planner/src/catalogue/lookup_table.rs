@@ -19,7 +19,7 @@ fn definition(name: &str, like: &Column) -> Vec<u8> {
     .concat()
 }
 
-/// The statement that creates it. None: a column is missing.
+/// The CREATE TABLE for a lookup vindex's table. `None` if the owner table lacks one of its columns.
 pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) -> Option<Vec<u8>> {
     let lookup = vindex.vindex.lookup()?;
     let (mut definitions, mut key) = (Vec::new(), Vec::new());
@@ -44,7 +44,7 @@ pub fn lookup_table(keyspace: &str, owner: &TableFacts, vindex: &TableVindex) ->
     )
 }
 
-/// The statement that gives `table`, in this keyspace, the types that its owner has now. None: it has them.
+/// The ALTER TABLE that gives a lookup table its owner's current column types. `None` if they already match.
 pub fn altered_lookup_table(
     keyspace: &str,
     table: &TableFacts,

@@ -13,21 +13,21 @@ use crate::sharding::ColumnKind;
 const WORKFLOW_ADVICE: &str =
     "On one replica set, `vtctl keyspace shard --vschema FILE` does the copy";
 
-/// What has to hold for the rows of a table before it gets a new entry.
+/// A condition that a table's existing rows must meet before it gets a new vschema entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof<'a> {
-    /// Each is in the shard that this function gives.
+    /// Each row is in the shard that this vindex maps it to.
     Placed(&'a TableVindex),
-    /// All are in the shard with this keyspace id.
+    /// All rows are in the shard that owns this keyspace id.
     InShard(&'a KeyspaceId),
-    /// Each shard has all of them.
+    /// Every shard has all the rows.
     Copied,
-    /// The table of this lookup has a row for each of their values.
+    /// This lookup vindex's table has an entry for each row's value.
     LookedUp(&'a TableVindex),
 }
 
 impl Proof<'_> {
-    /// The refusal if it fails.
+    /// The error message for a table that fails this check.
     pub fn failure(&self, facts: &TableFacts) -> String {
         let table = facts.name();
         match self {
@@ -48,7 +48,7 @@ impl Proof<'_> {
         }
     }
 
-    /// A query for the keys of some rows of a shard, in this order.
+    /// A query that samples the vindex columns of a shard's rows, sorted by `order`.
     pub fn sample_query(
         vindex: &TableVindex,
         facts: &TableFacts,
@@ -77,7 +77,7 @@ impl Proof<'_> {
         .concat()
     }
 
-    /// A query for the number of a table's different values in `columns` and `others`, and for a checksum of those in `columns`.
+    /// A query that counts a table's distinct values in `columns` and `others`, and checksums those in `columns`.
     pub fn count_query(table: &[u8], columns: &[String], others: &[String]) -> Vec<u8> {
         let names = |all: &[String]| Vec::from_iter(all.iter().map(|it| quoted_name(it)));
         let (columns, others) = (names(columns), names(others));
@@ -99,7 +99,7 @@ impl Proof<'_> {
         [head.as_bytes(), table, tail.as_bytes()].concat()
     }
 
-    /// Where a row of [`Proof::sample_query`] belongs. None: the vindex cannot find it.
+    /// The keyspace id of a row from [`Proof::sample_query`]. `None` if the vindex cannot map it.
     pub fn place(
         vindex: &TableVindex,
         facts: &TableFacts,

@@ -18,12 +18,12 @@ use crate::sharding::Refusal;
 use super::tables::{Listed, SchemaColumns, may_name_schema};
 use super::{AnsweringShard, contains, literal, own_names, qualifiers};
 
-/// Names of columns that servers make of an expression have no more characters.
+/// The longest column name that MySQL generates from an expression.
 const NAME_LENGTH_MAX: usize = 255;
-/// Derived tables inside of each other that are looked into for a column.
+/// How many levels of nested derived tables are searched for a column's source.
 const DEPTH_MAX: usize = 50;
 
-/// The text with what a client means put as the server has it, from a byte on.
+/// Rewrites a query from byte offset `from` on, translating between keyspace names and the server's schema names.
 pub fn rewrite(
     sql: &[u8],
     from: usize,
@@ -38,12 +38,12 @@ pub fn rewrite(
     Ok(edits.apply(sql).bytes)
 }
 
-/// Whether a query has to be read at all. The parser does not take everything that servers do.
+/// Whether a query needs rewriting. Others are not parsed, as the parser does not accept everything that MySQL does.
 fn asks(sql: &[u8], from: usize, options: &LexOptions) -> bool {
     contains(sql, b"information_schema") || !own_names(sql, from, options).is_empty()
 }
 
-/// EXPLAIN and DESCRIBE, of a query or a table.
+/// Rewrites EXPLAIN or DESCRIBE of a query or a table.
 pub fn explained(
     sql: &[u8],
     options: &LexOptions,
@@ -94,7 +94,7 @@ fn edits(
     let has_into = tree
         .descendants(root)
         .any(|id| tree.kind(id) == NodeKind::Into);
-    // What stays with the client's data must not have the server's names.
+    // Values stored in the client's tables or variables must be keyspace names, not shard schema names.
     let wanted = match tree.kind(root) {
         NodeKind::Query if !has_into => WantedName::Shown,
         _ => WantedName::Keyspace,
@@ -103,23 +103,23 @@ fn edits(
     Ok(rewriter.edits)
 }
 
-/// Whose names a value is to have.
+/// Whether an expression must yield shard schema names or keyspace names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WantedName {
-    /// The server's.
+    /// Shard schema names, as the server has them.
     Schema,
-    /// As a column has them, for they are turned back where they are read: in the answer, or in the query around.
+    /// Columns keep their schema names, which are converted later: in the response, or by the enclosing query.
     Shown,
-    /// The client's.
+    /// Keyspace names, as the client knows them.
     Keyspace,
 }
 
-/// What one side of a comparison is.
+/// The kind of an operand of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operand {
-    /// A column with names of schemas.
+    /// A column that holds schema names.
     Column,
-    /// DATABASE()
+    /// A call of DATABASE() or SCHEMA().
     Own,
     Constant,
     Other,
@@ -178,7 +178,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// A SELECT list. What is changed keeps the name that the client's text gives it.
+    /// Rewrites a SELECT list. A changed item keeps the column name that the client's text would give it.
     fn items(&mut self, list: NodeId, wanted: WantedName) {
         for item in self.tree.children(list) {
             let kind = self.tree.kind(item);
@@ -202,7 +202,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// `a = b`, `a IN (b, c)`, and the same of rows.
+    /// Rewrites a comparison: `a = b` or `a IN (b, c)`, also of row constructors.
     fn compare(&mut self, id: NodeId) {
         let mut operands = Vec::new();
         for child in self.tree.children(id) {
@@ -253,7 +253,7 @@ impl Rewriter<'_> {
         match self.tree.kind(id) {
             NodeKind::Column if self.names_schema(id, 0) => Operand::Column,
             NodeKind::Call { .. } if self.is_own_name(id) => Operand::Own,
-            // Others are numbers, or strings in another writing.
+            // Other literals are numbers, or strings in another notation.
             NodeKind::Literal(Literal::Text | Literal::Null) => Operand::Constant,
             NodeKind::Quantified { .. } | NodeKind::Subquery | NodeKind::Query => {
                 let body = self.tree.children(id).find(|child| {
@@ -277,7 +277,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// What an item of a SELECT list computes.
+    /// The expression of a SELECT list item, without its alias and parentheses.
     fn value_of(&self, item: NodeId) -> NodeId {
         let value = match self.tree.kind(item) {
             NodeKind::Aliased => self.tree.children(item).next(),
@@ -286,7 +286,7 @@ impl Rewriter<'_> {
         self.tree.bare(value.unwrap_or(item))
     }
 
-    /// `DATABASE()`, `SCHEMA()`
+    /// Whether the call is `DATABASE()` or `SCHEMA()`.
     fn is_own_name(&self, id: NodeId) -> bool {
         let mut children = self.tree.children(id);
         let (Some(name), None) = (children.next(), children.next()) else {
@@ -296,7 +296,7 @@ impl Rewriter<'_> {
         name.eq_ignore_ascii_case(b"database") || name.eq_ignore_ascii_case(b"schema")
     }
 
-    /// Whether the values of a column are names of schemas as the server has them.
+    /// Whether a column's values are the server's schema names.
     pub fn names_schema(&self, column: NodeId, depth: usize) -> bool {
         let Some(name) = self.tree.children(column).last() else {
             return false;
@@ -334,7 +334,7 @@ impl Rewriter<'_> {
         self.tree.kind(value) == NodeKind::Column && self.names_schema(value, depth + 1)
     }
 
-    /// The item of a derived table's SELECT list that has a name.
+    /// Finds the item in a derived table's SELECT list that provides the column `name`.
     fn item(&self, definition: NodeId, list: NodeId, name: &[u8]) -> Option<NodeId> {
         let is_named = |id: NodeId| {
             let its = self.tree.span(id).name_of(self.sql);
@@ -361,7 +361,7 @@ impl Rewriter<'_> {
         Listed::of(schema.as_deref(), &name.name_of(self.sql))
     }
 
-    /// The names that a column or table consists of.
+    /// The parts of a qualified column or table name.
     pub fn path(&self, id: NodeId) -> Vec<Span> {
         let children = self.tree.children(id);
         let names = children.filter(|it| self.tree.kind(*it) == NodeKind::Name);
@@ -377,7 +377,7 @@ impl Rewriter<'_> {
     }
 }
 
-/// Ends behind an ASCII character, so that none is cut in two.
+/// Truncates a name to `NAME_LENGTH_MAX`, ending after an ASCII character so that no character is split.
 pub fn shortened(name: &[u8]) -> &[u8] {
     let Some(beginning) = name.get(..NAME_LENGTH_MAX) else {
         return name;

@@ -3,24 +3,24 @@
 
 use super::tables::file_name;
 
-/// What becomes of which name.
+/// A mapping from shard schema names to keyspace names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Renames {
-    /// The longest first, for one may begin with another.
+    /// Pairs of schema and keyspace name, longest first, because one name may be a prefix of another.
     names: Vec<(Vec<u8>, Vec<u8>)>,
-    /// What all of them begin with.
+    /// The common prefix of all the schema names.
     lead: Vec<u8>,
 }
 
 impl Renames {
-    /// Of one sharded keyspace with the schemas of its shards.
+    /// Builds the mapping for one sharded keyspace and the schemas of its shards.
     pub fn new<'a>(keyspace: &str, schemas: impl IntoIterator<Item = &'a str>) -> Self {
         let mut names = Vec::new();
         for schema in schemas {
             let names_of =
                 |name: fn(&str) -> String| (name(schema).into_bytes(), name(keyspace).into_bytes());
             names.push(names_of(str::to_owned));
-            // As InnoDB has it in some of its errors and tables.
+            // Also map the file name encoding, which InnoDB uses in some errors and tables.
             names.push(names_of(file_name));
         }
         names.sort_by(|one, other| other.0.len().cmp(&one.0.len()).then_with(|| one.cmp(other)));
@@ -36,7 +36,7 @@ impl Renames {
         Renames { names, lead }
     }
 
-    /// The field with keyspaces' names in place of schemas'. `None`: it has none of them, as nearly all.
+    /// Replaces schema names in a field by keyspace names. Returns `None` if it has none, which is the usual case.
     pub fn apply(&self, field: &[u8]) -> Option<Vec<u8>> {
         let first = *self.lead.first()?;
         let mut text = Vec::new();
@@ -67,7 +67,7 @@ impl Renames {
     }
 }
 
-/// Whether the whole name stands there, and not the beginning of a longer one.
+/// Whether `text` starts with `name` as a whole name, and not as the prefix of a longer one.
 fn begins_with(text: &[u8], name: &[u8]) -> bool {
     let continues = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | b'@');
     text.starts_with(name) && !text.get(name.len()).is_some_and(continues)

@@ -15,7 +15,7 @@ use super::query::shortened;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fact {
     ConnectionId,
-    /// With the host that the client came from.
+    /// USER(): the user name with the host that the client connected from.
     User,
     CurrentUser,
     RowCount,
@@ -24,7 +24,7 @@ pub enum Fact {
     ErrorCount,
 }
 
-/// The text with the expressions that `value` gives. Columns keep the names that the client typed. None: nothing was replaced.
+/// Replaces calls for session state by expressions from `value`, keeping the column names. `None` if none was replaced.
 pub fn with_facts(
     sql: &[u8],
     options: &LexOptions,
@@ -82,7 +82,7 @@ pub fn with_facts(
     (edits.count() > 0).then(|| edits.apply(sql).bytes)
 }
 
-/// The fact that begins with this token, and its whole text.
+/// The session value, such as USER(), that the call starting at this token asks for, and the call's span.
 fn asked(item: Item, mut behind: Cursor<'_>) -> Option<(Fact, Span)> {
     let fact = match item.keyword {
         Keyword::ConnectionId => Fact::ConnectionId,

@@ -9,7 +9,7 @@ use vt_sql::{
 
 use super::{AnsweringShard, literal, own_names, qualifiers};
 
-/// What SHOW lists of all schemas: its words, and the columns with the schema and the name.
+/// SHOW statements that cover all schemas: their two keywords, and the columns with the schema and the object's name.
 const OF_ALL: [(&str, &str, &str, &str); 4] = [
     ("procedure", "status", "Db", "Name"),
     ("function", "status", "Db", "Name"),
@@ -55,7 +55,7 @@ pub fn rewrite(
     edits.apply(sql).bytes
 }
 
-/// Leaves out what other shards have.
+/// Adds a filter that hides the objects of other shards from a SHOW statement.
 fn hide(sql: &[u8], items: &[Item], place: &AnsweringShard<'_>, edits: &mut Splices) {
     let is = |at: usize, word: &str| {
         let item = items.get(at);
@@ -86,7 +86,7 @@ fn hide(sql: &[u8], items: &[Item], place: &AnsweringShard<'_>, edits: &mut Spli
     }
 }
 
-/// With the keyspace's name for DATABASE(): what is kept with the client must not have the server's.
+/// Replaces DATABASE() by the keyspace's name, so that the client's variables never get a shard's schema name.
 pub fn with_name(
     sql: &[u8],
     options: &LexOptions,

@@ -19,7 +19,7 @@ use super::tables::{Listed, may_name_schema};
 
 const INFORMATION_SCHEMA: &[u8] = b"information_schema";
 
-/// A statement, and how its session reads it.
+/// A statement with its session's parsing settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Question<'a> {
     pub sql: &'a [u8],
@@ -35,7 +35,7 @@ pub struct Question<'a> {
 enum SchemaName {
     Exact(Vec<u8>),
     Pattern(Like),
-    /// In lower case, and compared with names in lower case.
+    /// A lower-case name or pattern that is matched without regard to case.
     AnyCase(Box<SchemaName>),
 }
 
@@ -49,24 +49,25 @@ impl SchemaName {
     }
 }
 
-/// What a query of `information_schema` is about.
+/// The schemas that an `information_schema` query asks about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// `None`: no condition limits it to certain schemas.
+    /// `None` if no condition limits the query to certain schemas.
     schemas: Option<Vec<SchemaName>>,
-    /// It reads a table that no condition limits, if only in one branch of a UNION.
+    /// Whether the query reads a table without a condition on the schema, if only in one branch of a UNION.
     pub is_open: bool,
-    /// It is open, but one server's answer is better than an error: clients read SCHEMATA when they connect, and a condition that
-    /// cannot be read here may well mean a schema of that server.
+    /// Whether one server's answer is better than an error although `is_open` is set: clients read SCHEMATA when they
+    /// connect, and a condition that cannot be analysed may well name a schema of that server.
     pub may_be_partial: bool,
-    /// It reads no other tables and does not call DATABASE(), so `sql` means the same in every database.
+    /// Whether the query reads only `information_schema` and does not call DATABASE(), so it means the same in every
+    /// database.
     pub is_portable: bool,
-    /// The query with `information_schema` written before each table of it.
+    /// The query with each `information_schema` table qualified by that schema name.
     pub sql: Vec<u8>,
 }
 
 impl Subject {
-    /// `None`: it is no query, or reads no table of `information_schema` that lists what schemas contain.
+    /// Analyses a statement. `None` unless it is a query on an `information_schema` table that lists schema objects.
     pub fn of(question: &Question<'_>) -> Option<Self> {
         let sql = question.sql;
         let tree = parse_from(sql, 0, question.options, question.modes).ok()?;
@@ -86,7 +87,7 @@ impl Subject {
                 is_portable = false;
                 continue;
             }
-            // Files and connections are a server's own, whatever keyspaces it has.
+            // Skip the tables of files and connections, which describe a server and not its keyspaces.
             let listed = Listed::of(Some(INFORMATION_SCHEMA), &name.name_of(sql));
             if let Some(listed) = listed.filter(|it| !it.is_of_file && it.name != "PROCESSLIST") {
                 lists.push((name, listed.name.starts_with("SCHEMATA")));
@@ -124,12 +125,12 @@ impl Subject {
         })
     }
 
-    /// Whether a condition limits it to certain schemas.
+    /// Whether a condition limits the query to certain schemas.
     pub fn is_limited(&self) -> bool {
         self.schemas.is_some()
     }
 
-    /// Whether rows of this schema may be in its answer.
+    /// Whether the query's result may include rows about this schema.
     pub fn includes(&self, schema: &str) -> bool {
         let is_it = |name: &SchemaName| name.matches(schema.as_bytes());
         self.schemas
@@ -141,14 +142,14 @@ impl Subject {
 struct Conditions<'a> {
     question: &'a Question<'a>,
     tree: &'a Tree,
-    /// The places of DATABASE().
+    /// The spans of the DATABASE() calls.
     own: Vec<Span>,
-    /// In the order of the text.
+    /// The `?` placeholders, in text order.
     placeholders: Vec<NodeId>,
 }
 
 impl Conditions<'_> {
-    /// The conditions of the query. With the place of a table, those in other branches of its UNION are left out.
+    /// The query's WHERE, ON and HAVING conditions. If `table` is given, those in other UNION branches are left out.
     fn conditions(&self, table: Option<Span>) -> Vec<NodeId> {
         let has_table = |id: NodeId| {
             let span = self.tree.span(id);
@@ -170,7 +171,7 @@ impl Conditions<'_> {
         found
     }
 
-    /// Whether it uses a column with names of schemas, other than to compare it with constants or with another such column.
+    /// Whether a condition uses a schema name column other than to compare it with constants or another such column.
     fn is_unread(&self, id: NodeId) -> bool {
         let is_known = |it: NodeId| match self.tree.kind(it) {
             NodeKind::List => self.tree.children(it).all(|it| self.value(it).is_some()),
@@ -190,7 +191,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// What a string stands for when it is compared with this column. LOWER, UPPER and COLLATE may hide the case of a name.
+    /// Builds the matcher for a string compared with `column`, ignoring case if that is inside LOWER, UPPER or COLLATE.
     fn name(&self, column: NodeId, text: Vec<u8>, make: fn(Vec<u8>) -> SchemaName) -> SchemaName {
         match self.tree.kind(self.tree.bare(column)) {
             NodeKind::Column => make(text),
@@ -198,7 +199,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// The schemas that any of these conditions names: they may be of different tables.
+    /// The union of the schemas that these conditions name. It is no intersection, as they may be on different tables.
     fn all_of(&self, conditions: impl Iterator<Item = NodeId>) -> Option<Vec<SchemaName>> {
         let found: Vec<_> = conditions.filter_map(|it| self.schemas(it)).collect();
         (!found.is_empty()).then(|| found.concat())
@@ -269,7 +270,8 @@ impl Conditions<'_> {
             && name.is_some_and(|it| may_name_schema(&it.name_of(self.question.sql)))
     }
 
-    /// The one string that a constant is; none for NULL and DATABASE(), which name no other schema. `None`: it is no constant.
+    /// A constant's string value, or no value for NULL and DATABASE(), which name no other schema. `None` if it is not
+    /// a constant.
     fn value(&self, id: NodeId) -> Option<Vec<Vec<u8>>> {
         let id = self.plain(id);
         let span = self.tree.span(id);
@@ -296,7 +298,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// Without parentheses, COLLATE and BINARY.
+    /// Strips parentheses, COLLATE and BINARY from an expression.
     fn plain(&self, mut id: NodeId) -> NodeId {
         while let NodeKind::Parentheses | NodeKind::Collate | NodeKind::Prefix(Prefix::Binary) =
             self.tree.kind(id)
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_say_which_schemas_are_meant() {
+    fn the_queried_schemas_are_derived_from_the_conditions() {
         for (condition, expected) in [
             ("table_schema = 'far' AND table_name = 'near'", "far"),
             ("('far' = BINARY c.`TABLE_SCHEMA`)", "far"),
@@ -364,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn each_branch_needs_a_condition() {
+    fn a_query_is_open_unless_every_union_branch_is_limited_to_schemas() {
         let far = "tables WHERE table_schema = 'far'";
         for (from, is_open, may_be_partial) in [
             ("schemata", true, true),
@@ -397,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_get_their_schema() {
+    fn unqualified_tables_get_the_information_schema_prefix() {
         let found = subject("SELECT 1 FROM`columns`", true).unwrap();
         assert_eq!(found.sql, b"SELECT 1 FROM information_schema.`columns`");
         assert_eq!(subject("SELECT 1 FROM `columns`", false), None);

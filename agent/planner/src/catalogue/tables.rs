@@ -4,11 +4,11 @@ use vt_sql::syntax::names::Columns;
 
 pub struct Listed {
     pub name: &'static str,
-    /// What says to which schema a row belongs.
+    /// The column or expression that gives a row's schema.
     pub owner: &'static str,
-    /// A file's name is where it stands, in which some characters are written otherwise.
+    /// Whether that schema name is in MySQL's file name encoding, which escapes some characters.
     pub is_of_file: bool,
-    /// Those whose values are names of schemas.
+    /// The columns that hold schema names.
     columns: &'static [&'static str],
 }
 
@@ -90,23 +90,23 @@ impl Listed {
     }
 }
 
-/// Whether a column of that name has names of schemas in any of the tables.
+/// Whether a column with this name holds schema names in any `information_schema` table.
 pub fn may_name_schema(column: &[u8]) -> bool {
     TABLES.iter().any(|table| table.names_schema(column))
 }
 
-/// What columns the tables have, as far as it matters here.
+/// Tells name resolution which `information_schema` tables have which schema name columns.
 pub struct SchemaColumns;
 
 impl Columns for SchemaColumns {
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool> {
         let table = Listed::of(schema, table)?;
-        // Of others nothing is known.
+        // Nothing is known about other columns.
         may_name_schema(column).then(|| table.names_schema(column))
     }
 }
 
-/// The name of a schema as its files have it.
+/// A schema's name in MySQL's file name encoding.
 pub fn file_name(schema: &str) -> String {
     let character = |it: char| match it.is_ascii_alphanumeric() || it == '_' {
         true => it.to_string(),

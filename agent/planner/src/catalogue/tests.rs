@@ -35,7 +35,7 @@ fn rewritten(sql: &str) -> String {
     }
 }
 
-/// The text for the second shard, the tables that it changes, and the errors by which it says that it has done that.
+/// Renders a DDL statement's SQL for the second shard, the tables that it changes, and its "already done" error codes.
 fn defined(sql: &str) -> String {
     let vschema = vt_vschema::Keyspace::parse(VSCHEMA).unwrap().document;
     let vschema = vschema.compile().unwrap();
@@ -75,17 +75,17 @@ fn check(name: &str, answer: impl Fn(&str) -> String) {
 }
 
 #[test]
-fn one_shard_answers_for_the_keyspace() {
+fn metadata_statements_are_rewritten_so_that_one_shard_answers_for_the_keyspace() {
     check("catalogue.case", rewritten);
 }
 
 #[test]
-fn each_shard_is_defined_by_itself() {
+fn ddl_is_rewritten_to_run_on_each_shard_separately() {
     check("catalogue_definition.case", defined);
 }
 
 #[test]
-fn answers_have_the_name_of_the_keyspace() {
+fn shard_schema_names_in_responses_are_replaced_by_the_keyspace_name() {
     let renames = Renames::new("shop", ["shop$_40", "shop$40_80", "shop$80_", "shop$80_c0"]);
     let apply = |text: &str| {
         let renamed = renames.apply(text.as_bytes());
@@ -112,7 +112,7 @@ fn answers_have_the_name_of_the_keyspace() {
     assert_eq!(Renames::default().apply(b"shop$_40"), None);
 }
 
-/// What statements are made of that are read here, whole and broken.
+/// Fragments from which the property test assembles valid and invalid statements.
 const PIECES: &str = "SELECT FROM WHERE ( ) , . = IN information_schema tables table_schema 'shop' DATABASE() AS a `shop` * SHOW \
     PROCEDURE STATUS LIKE CREATE TABLE ALTER ADD FOREIGN KEY REFERENCES customer ON TRIGGER RENAME TO UNION WITH EXPLAIN JOIN ' /*";
 
@@ -120,7 +120,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_text_has_an_answer(pieces in vec(select(PIECES.split(' ').collect::<Vec<_>>()), 1..15)) {
+    fn rewriting_arbitrary_sql_does_not_panic(pieces in vec(select(PIECES.split(' ').collect::<Vec<_>>()), 1..15)) {
         let sql = pieces.join(" ");
         rewritten(&sql);
         defined(&sql);

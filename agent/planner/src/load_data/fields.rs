@@ -1,9 +1,9 @@
 //! Splits the file of LOAD DATA into lines and fields, as a MySQL server does.
 
-/// None is NULL.
+/// A field's value. `None` is NULL.
 pub type Field = Option<Vec<u8>>;
 
-/// The clauses FIELDS and LINES. Neither end is empty.
+/// The FIELDS and LINES clauses. Neither terminator is empty.
 #[derive(Debug)]
 pub struct Format {
     pub field_end: Vec<u8>,
@@ -24,7 +24,7 @@ impl Format {
         }
     }
 
-    /// The length of a line of IGNORE n LINES, in which quotes mean nothing. None: it is not complete yet.
+    /// The length of a line skipped by IGNORE n LINES, where quotes are not special. `None` if the line is incomplete.
     pub fn skip_line(&self, bytes: &[u8], is_end: bool) -> Option<usize> {
         let mut at = 0;
         while at < bytes.len() {
@@ -36,7 +36,7 @@ impl Format {
         (is_end && !bytes.is_empty()).then_some(bytes.len())
     }
 
-    /// Reads one line into `fields`, and returns its length. None: there is no complete one.
+    /// Reads one line into `fields`, and returns its length. `None` if there is no complete line.
     pub fn read_line(&self, bytes: &[u8], is_end: bool, fields: &mut Vec<Field>) -> Option<usize> {
         let start = (0..bytes.len()).find(|it| bytes[*it..].starts_with(&self.line_start))?;
         let mut at = start + self.line_start.len();
@@ -46,7 +46,7 @@ impl Format {
             fields.push(field);
             at += length;
             let rest = &bytes[at..];
-            // What seems to be a separator may be the start of a longer line end.
+            // Wait for more bytes: what looks like a field separator may be the start of a longer line terminator.
             if !is_end && rest.len() < self.line_end.len() {
                 return None;
             }
@@ -57,7 +57,7 @@ impl Format {
         }
     }
 
-    /// The field, and its length up to a separator or the last byte.
+    /// Reads one field. Returns it with its length, up to the next separator or the end of `bytes`.
     fn read_field(&self, bytes: &[u8]) -> (Field, usize) {
         let ends = |at: usize| {
             let rest = &bytes[at..];
@@ -83,7 +83,7 @@ impl Format {
             }
         }
         if let Some(quote) = self.quote.filter(|_| is_quoted) {
-            // It was never closed.
+            // The opening quote was never closed, so it is part of the value.
             value.insert(0, quote);
         }
         let is_null = has_null && value.len() == 1 || self.quote.is_some() && value == b"NULL";

@@ -19,65 +19,65 @@ use crate::sharding::limits::{
 use crate::sharding::refusal::Refusal;
 use crate::target::Target;
 
-/// Where some ids of a keyspace live.
+/// The location of one shard: its schema and its replica set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shard {
-    /// Its schema on the server.
+    /// The shard's schema on its server.
     pub schema: String,
-    /// A number for its replica set: shards with the same one share a server.
+    /// The number of the shard's replica set. Shards with the same number share a server.
     pub set: usize,
 }
 
-/// Finds the shards that may own ids from the first to the second, which is not one of them; an empty second is no bound.
+/// Finds the shards that may own keyspace ids in the range `[start, end)`. An empty end means no upper bound.
 pub type Owners = dyn Fn(&[u8], &[u8]) -> Vec<usize>;
 
-/// A keyspace as statements name it.
+/// A keyspace, with its vschema and its shards.
 #[derive(Clone, Copy)]
 pub struct Keyspace<'a> {
     pub name: &'a str,
-    /// None: it is not sharded.
+    /// `None` if the keyspace is not sharded.
     pub vschema: Option<&'a CompiledKeyspace>,
     pub shards: &'a [Shard],
     pub owners: &'a Owners,
 }
 
 impl Keyspace<'_> {
-    /// The one name under which a table is planned, however the statement spells it.
+    /// A table's canonical name, however the statement spells it.
     pub fn spelling<'a>(&self, table: &'a [u8]) -> Cow<'a, [u8]> {
         self.vschema
             .map_or(Cow::Borrowed(table), |it| it.spelling(table))
     }
 
-    /// Whether its servers take two names of tables, or two aliases, for the same.
+    /// Whether the keyspace's servers treat two table names, or two aliases, as the same.
     pub fn is_same_table(&self, one: &[u8], other: &[u8]) -> bool {
         one == other || self.vschema.is_some_and(|it| it.is_same_table(one, other))
     }
 }
 
-/// What is known of keyspaces and tables.
+/// The planner's source of information about keyspaces, tables and the session.
 pub trait Catalog {
-    /// By the name in the text, or the session's own.
+    /// Looks up a keyspace by name, or returns the session's current one for `None`.
     fn keyspace(&self, name: Option<&[u8]>) -> Option<Keyspace<'_>>;
 
     /// The columns of a table, in their order. None: not known yet.
     fn columns(&self, keyspace: &str, table: &[u8]) -> Option<&[Column]>;
 
-    /// What tells the rows of a sharded table apart. None: not known yet.
+    /// The unique keys of a sharded table. `None` if they have not been read yet.
     fn keys(&self, _keyspace: &str, _table: &[u8]) -> Option<&Keys> {
         None
     }
 
-    /// None: not known yet.
+    /// A table's [`Details`]. `None` if they have not been read yet.
     fn details(&self, _keyspace: &str, _table: &[u8]) -> Option<&Details> {
         Some(Details::NONE)
     }
 
-    /// Whether the user has rights on this table or view by its name. It may have none on the tables of such a view.
+    /// Whether the user has privileges on this specific table or view. A view's user may have none on its tables.
     fn is_granted_singly(&self, _keyspace: &str, _table: &[u8]) -> bool {
         false
     }
 
-    /// Whether it is known that the sequence gives no number up to this one any more.
+    /// Whether the sequence is known to be past `id`, so that it will only return larger numbers.
     fn is_past(&self, _sequence: &Sequence, _id: u64) -> bool {
         true
     }
@@ -86,7 +86,7 @@ pub trait Catalog {
         IdSpacing::NONE
     }
 
-    /// Whether `sql_mode` makes an error of a value that does not fit its column.
+    /// Whether `sql_mode` is strict, so that a value that does not fit its column is an error.
     fn is_strict(&self) -> bool {
         true
     }
@@ -96,17 +96,17 @@ pub trait Catalog {
         None
     }
 
-    /// The first id of a shard and the first behind it; an empty one is no bound.
+    /// A shard's keyspace id range, as `[start, end)`. An empty value means no bound.
     fn range(&self, _keyspace: &str, _shard: usize) -> Option<(Vec<u8>, Vec<u8>)> {
         None
     }
 
-    /// The bytes of SQL that all fetched rows of one statement may take.
+    /// The limit on the size, as SQL text, of all rows fetched for one statement.
     fn shipped_bytes_max(&self) -> usize {
         SHIPPED_BYTES_MAX
     }
 
-    /// The statement needs so much memory from now on, in place of what it has needed before.
+    /// Sets the statement's memory reservation to `bytes`, replacing the previous one. Fails above the limit.
     fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
         let limit_mib = MEMORY_BYTES_MAX >> 20;
         match bytes <= MEMORY_BYTES_MAX {
@@ -119,7 +119,7 @@ pub trait Catalog {
         KeyLimits::default()
     }
 
-    /// False in a transaction of the client in which each query sees newer rows, as with READ COMMITTED.
+    /// Whether successive queries see one snapshot. False in a client's transaction at READ COMMITTED, for example.
     fn has_snapshot(&self) -> bool {
         true
     }
@@ -129,18 +129,18 @@ pub trait Catalog {
         false
     }
 
-    /// Whether a shard of the keyspace has ever changed its replica set.
+    /// Whether a shard of the keyspace has ever moved to another replica set.
     fn has_moved(&self, _keyspace: &str) -> bool {
         false
     }
 
-    /// The rows that a sorted page must be about to read for nothing, before it asks the shards for bounds.
+    /// How many rows a sorted page would have to read and discard before it is worth probing the shards for bounds.
     fn rows_worth_a_probe(&self) -> u64 {
         ROWS_WORTH_A_PROBE
     }
 
-    /// Whether the planner itself has written the statement. Its rows are then read part by part and once: they cannot be merged, and
-    /// [`crate::sharding::Plan::rows_expected`] is not checked.
+    /// Whether the planner itself generated the statement. Its rows are then read once, part by part: they cannot be
+    /// merged, and [`crate::sharding::Plan::rows_expected`] is not checked.
     fn is_inner_query(&self) -> bool {
         false
     }
@@ -150,7 +150,7 @@ pub trait Catalog {
         true
     }
 
-    /// About so many rows of a large INSERT .. SELECT pass through the router at a time.
+    /// About how many rows of a large INSERT .. SELECT pass through the router at a time.
     fn batch_rows(&self) -> usize {
         BATCH_ROWS
     }
@@ -166,7 +166,7 @@ pub trait Catalog {
         false
     }
 
-    /// For an INSERT that the planner has written: the ids that the client's statement has got.
+    /// For an INSERT that the planner generated: the ids that were allocated for the client's statement.
     fn outer_new_ids(&self) -> Option<&NewIds> {
         None
     }
@@ -186,13 +186,13 @@ pub trait Catalog {
         true
     }
 
-    /// Whether a query of several shards does without those of this replica set.
+    /// Whether multi-shard queries skip the shards of this replica set.
     fn is_left_out(&self, _set: usize) -> bool {
         false
     }
 }
 
-/// The keyspace that a qualifier means, and the qualifier if it names some of its shards: `shop:-80`, `shop[40-c0]`.
+/// Resolves a schema qualifier to its keyspace and its shard target, if any, as in `shop:-80` or `shop[40-c0]`.
 pub fn home<'a>(
     catalog: &'a dyn Catalog,
     schema: Option<&[u8]>,

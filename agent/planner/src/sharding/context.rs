@@ -23,7 +23,7 @@ use crate::sharding::catalog::{Catalog, home};
 use crate::sharding::plan::{Answers, Fetch, Part, Plan, Route};
 use crate::sharding::refusal::Refusal;
 
-/// Plans with the answers so far; a question that stays open is the plan.
+/// Runs `plan` with the answers so far. If it asks a new question, the result is a `Route::Ask` with that question.
 pub fn with_context(
     options: &LexOptions,
     modes: Modes,
@@ -64,7 +64,7 @@ pub fn with_context(
     })
 }
 
-/// Looks at a text without asking anything. None: it cannot be read, or something is not known.
+/// Parses a statement and calls `look`, asking no questions. `None` if it is unparsable or needs unknown information.
 pub fn inspect<T>(
     sql: &[u8],
     (options, modes): (&LexOptions, Modes),
@@ -91,7 +91,7 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Parses a text and finds its names.
+    /// Parses `sql`, resolves its names, and calls `then` with the statement.
     pub fn with<T>(
         self,
         sql: &[u8],
@@ -116,7 +116,7 @@ impl Context<'_> {
     }
 }
 
-/// A parsed text with everything that is known of it.
+/// A parsed statement with its resolved names and its planning context.
 pub struct Statement<'a> {
     pub sql: &'a [u8],
     pub options: &'a LexOptions,
@@ -126,7 +126,7 @@ pub struct Statement<'a> {
     pub catalog: &'a dyn Catalog,
     pub allowance: &'a Allowance<'a>,
     pub questions: &'a QuestionLog<'a>,
-    /// What its texts need from other servers.
+    /// The rows that the statement's SQL needs from other servers.
     fetches: &'a RefCell<Vec<Fetch>>,
 }
 
@@ -148,7 +148,7 @@ impl Statement<'_> {
         context.with(sql, then)
     }
 
-    /// Adds what is needed from another server, once, and returns its number.
+    /// Registers a fetch from another server, unless an equal one exists, and returns its index.
     pub fn fetch(&self, fetch: Fetch) -> usize {
         let mut fetches = self.fetches.borrow_mut();
         if let Some(known) = fetches.iter().position(|it| *it == fetch) {

@@ -2,21 +2,21 @@
 
 /// The default for [`super::Catalog::hold_memory`].
 pub const MEMORY_BYTES_MAX: usize = 1 << 30;
-/// Queries inside of each other, also through common table expressions. MySQL allows 63.
+/// The most levels of nested queries, including through common table expressions. MySQL allows 63.
 pub const QUERY_DEPTH_MAX: usize = 100;
-/// Tables that a statement names, each time that it does.
+/// The most table references in one statement, counting repeats.
 pub const TABLE_USES_MAX: usize = 2_000;
-/// Each is compared with all others, so their time grows with the square. A MySQL table has no more columns either.
+/// The most aggregates in a statement, as planning time is quadratic in them. It equals MySQL's column limit per table.
 pub const AGGREGATES_MAX: usize = 4_096;
 /// Rewrites of rewrites. Every level of views is one, and so is every level of nested statements.
 pub const REWRITES_MAX: usize = 200;
 
-/// So many rows may answer one question: they are held by the router.
+/// The most rows in the answer to one planner question. The router holds them in memory.
 pub const ROWS_ASKED_MAX: usize = 100_000;
 /// The default for [`super::Catalog::batch_rows`].
 pub const BATCH_ROWS: usize = 20_000;
 
-/// The default for [`super::Catalog::rows_worth_a_probe`]. Copying and sorting so many rows takes a few milliseconds, as a probe does.
+/// The default for [`super::Catalog::rows_worth_a_probe`]. Copying and sorting as many takes a few ms, like a probe.
 pub const ROWS_WORTH_A_PROBE: u64 = 4_000;
 
 /// The default for [`super::Catalog::shipped_bytes_max`].
@@ -25,7 +25,7 @@ pub const SHIPPED_BYTES_MAX: usize = 48 << 20;
 /// Limits on passing join keys from one table to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyLimits {
-    /// The most keys of one table. A server gives up on its indexes at about twice the default.
+    /// The most keys passed to one table. MySQL stops using indexes at about twice the default.
     pub keys_max: usize,
     /// Keys are passed even where reading the whole table would be cheaper. Tests use that for small tables.
     pub ignores_costs: bool,

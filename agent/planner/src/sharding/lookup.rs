@@ -27,17 +27,17 @@ use crate::sharding::sql::literal::{Key, is_literal, stored_literal};
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, facts, owners};
 
-/// Rows of a vindex's table in one statement.
+/// The most lookup rows in one statement.
 pub const ENTRIES_PER_STATEMENT: usize = 1_000;
 
-/// The shards of the rows that constants of the statement lead to. None: the vindex says nothing of them.
+/// The shards that a lookup vindex gives for the statement's constants. `None` if it cannot narrow them.
 pub fn shards(
     statement: &Statement<'_>,
     used: &RoutedTable<'_>,
     vindex: &TableVindex,
 ) -> Option<Vec<usize>> {
     let lookup = vindex.vindex.lookup()?;
-    // What one shard answers needs no other question.
+    // A lookup is not worth its query if only one shard is left.
     if lookup.write_only || used.shards.len() < 2 {
         return None;
     }
@@ -82,8 +82,8 @@ pub fn shards(
     Some(shards)
 }
 
-/// Whether the rows are read from an older snapshot than the lookup could be. Each replica set has a snapshot of its own, and a consistent
-/// lookup is read without any.
+/// Whether the rows may be read from an older snapshot than the lookup. Each replica set has its own snapshot, and a
+/// consistent lookup is read without one.
 fn is_of_another_time(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let (tree, root) = (statement.tree, statement.tree.root());
     if !statement.catalog.has_older_snapshot()
@@ -119,12 +119,12 @@ pub fn is_any_shard(id: &[u8]) -> bool {
     trimmed(id) == ANY_SHARD
 }
 
-/// A BINARY column fills an id up with zeros.
+/// Strips the trailing zero bytes with which a BINARY column pads a keyspace id.
 fn trimmed(id: &[u8]) -> &[u8] {
     &id[..id.iter().rposition(|it| *it != 0).map_or(0, |it| it + 1)]
 }
 
-/// A constant as the vindex's table has it.
+/// Converts a constant to the form in which the lookup table stores it.
 fn searched(statement: &Statement<'_>, lookup: &Lookup, node: NodeId) -> Option<Vec<u8>> {
     if !lookup.is_of_loose_text {
         return Some(statement.text(node).to_vec());
@@ -136,7 +136,7 @@ fn searched(statement: &Statement<'_>, lookup: &Lookup, node: NodeId) -> Option<
     }
 }
 
-/// The number that stands for a text.
+/// The literal that the lookup table stores for a key. For a text, it is the number that stands for that text.
 pub fn first_value(lookup: &Lookup, key: &Key<'_>) -> Option<Vec<u8>> {
     written(lookup.key(key.value()?)?)
 }
@@ -151,7 +151,7 @@ fn written(value: vt_vschema::vindex::Value<'_>) -> Option<Vec<u8>> {
     }
 }
 
-/// The rows of a query of the vindex's table, with these columns and then `to`. A statement that writes or locks holds them.
+/// Queries the lookup table for `items` and then the `to` column. For a write or a locking read, it locks the rows.
 pub fn ask<'a>(
     statement: &Statement<'a>,
     used: &RoutedTable<'_>,
@@ -161,7 +161,7 @@ pub fn ask<'a>(
 ) -> Result<&'a [Entry], Refusal> {
     let tree = statement.tree;
     let is_apart = is_apart(statement, used, lookup);
-    // NOWAIT and SKIP LOCKED need no lock to see the newest rows where those are read apart.
+    // NOWAIT and SKIP LOCKED need no lock here if the lookup has its own transaction, which sees the newest rows.
     let is_lock = |it| matches!(it, NodeKind::Lock { waits, .. } if waits || !is_apart);
     let holds = tree.kind(tree.root()) != NodeKind::Query
         || used
@@ -180,12 +180,12 @@ pub fn ask<'a>(
     }
 }
 
-/// The column `to`, whatever its type: a number comes as its digits.
+/// The select item for the lookup's `to` column, read as bytes. A number is returned as its digits.
 pub fn id_item(lookup: &Lookup) -> Item {
     Item::Stored(lookup.to.clone(), Form::Bytes)
 }
 
-/// The vindex's table. Without a keyspace it is in that of the table that it is for.
+/// The lookup table's qualified name. Its keyspace defaults to that of the table which uses the vindex.
 pub fn table(lookup: &Lookup, used: &RoutedTable<'_>) -> Vec<u8> {
     let name = lookup.table.parse().unwrap_or_else(|_| TableName {
         keyspace: None,
@@ -195,7 +195,7 @@ pub fn table(lookup: &Lookup, used: &RoutedTable<'_>) -> Vec<u8> {
     qualified(keyspace, name.table.as_bytes())
 }
 
-/// The id that an answer tells.
+/// Parses a keyspace id from a literal of the lookup's `to` column.
 pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
     id_of_literal(statement.options, lookup, literal)
 }
@@ -211,7 +211,7 @@ fn id_of_literal(options: &LexOptions, lookup: &Lookup, literal: &[u8]) -> Optio
     lookup.id(stored_literal(literal, options, kind).value()?)
 }
 
-/// What leads to a row with these values. None: nothing does, because one is NULL.
+/// The lookup entry for a row with these values. `None` if it gets no entry, because a value is NULL.
 pub fn entry(
     statement: &Statement<'_>,
     vindex: &TableVindex,
@@ -250,7 +250,7 @@ pub fn is_apart(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Look
     lookup.is_consistent && spans_sets(statement, used, lookup)
 }
 
-/// Shards that have moved count as spread even when they are together again: the lookup may have orphans from the time between.
+/// Whether the lookup and its table may span replica sets. Once moved, shards always count, as orphans may remain.
 fn spans_sets(statement: &Statement<'_>, used: &RoutedTable<'_>, lookup: &Lookup) -> bool {
     let home = lookup.keyspace().unwrap_or(used.keyspace.name);
     if lookup.is_consistent
@@ -273,7 +273,7 @@ pub fn insertion(
     mut entries: Vec<Entry>,
 ) -> impl Iterator<Item = Vec<u8>> {
     let mut texts = Vec::new();
-    // Two that insert the same rows do not wait for each other in a circle.
+    // Sort, so that two transactions that insert the same entries do not deadlock.
     entries.sort();
     let columns: Vec<_> = columns(lookup).map(|it| quoted(it.as_bytes())).collect();
     for entries in entries.chunks(ENTRIES_PER_STATEMENT) {
@@ -291,7 +291,7 @@ pub fn insertion(
         ]
         .concat();
         if !lookup.is_unique {
-            // Rows with the same value at one id share what leads to them.
+            // Rows with the same value and keyspace id share one entry, so a duplicate is not an error.
             let to = quoted(lookup.to.as_bytes());
             sql.extend([b" ON DUPLICATE KEY UPDATE ", &to[..], b" = ", &to].concat());
         }

@@ -20,16 +20,16 @@ pub use crate::sharding::catalog::sequence::NewIds;
 use crate::sharding::catalog::sequence::Sequence;
 use crate::sharding::refusal::Refusal;
 
-/// Ends a derived table. Without the limit MySQL would ask the statement's conditions inside once more, in words of its own: there a 0
-/// is no date, and a number that was cast to a text has another collation.
+/// Ends a derived table. The LIMIT stops MySQL from pushing outer conditions into it, which can change their meaning: a
+/// 0 is then no date, and a number cast to text has another collation.
 pub(crate) const DERIVED_END: &[u8] = b" LIMIT 18446744073709551615)";
 
-/// One text for one server.
+/// One SQL statement for one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
     /// The replica set, as [`super::Shard::set`] numbers it.
     pub set: usize,
-    /// The schema in which names without one are meant.
+    /// The default schema for unqualified names.
     pub schema: String,
     pub text: Text,
 }
@@ -40,13 +40,13 @@ impl Part {
         Part { set, schema, text }
     }
 
-    /// Whether a derived table may stand for a real one, so that a server describes the result's columns without their origins.
+    /// Whether a derived table may replace a real one, so that the result's column metadata lacks the original table.
     pub fn has_derived_tables(&self) -> bool {
         let bytes = &self.text.bytes;
         bytes.windows(DERIVED_END.len()).any(|it| it == DERIVED_END)
     }
 
-    /// The text with the rows that were fetched, by the numbers of the fetches; see [`Shipment::into_sql`].
+    /// The final SQL, with the rows of `fetched` filled in by fetch index; see [`Shipment::into_sql`].
     pub fn sql(&self, fetched: &[Vec<u8>]) -> Vec<u8> {
         let mut sql = Vec::with_capacity(self.text.bytes.len());
         let mut at = 0;
@@ -65,7 +65,7 @@ impl Part {
 pub struct Fetch {
     pub table: String,
     pub part: Part,
-    /// The rows are join keys for the planner, and go to no server.
+    /// Whether the rows are join keys for the planner, and are not sent to a server.
     pub is_probe: bool,
     columns: Vec<Column>,
 }
@@ -80,7 +80,7 @@ impl Fetch {
         }
     }
 
-    /// How many columns its answer has.
+    /// The number of columns that the fetch returns.
     pub fn width(&self) -> usize {
         self.columns.len()
     }
@@ -91,33 +91,33 @@ impl Fetch {
         dates.next().map(|it| it.name.as_str())
     }
 
-    /// Takes the rows of the answer.
+    /// An empty `Shipment` that collects this fetch's rows.
     pub fn shipment(&self) -> Shipment<'_> {
         Shipment::new(&self.columns)
     }
 }
 
-/// What to do with a statement.
+/// Where and how a statement runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Route {
-    /// It names no table of a keyspace: every server gives the same answer.
+    /// The statement names no table of a keyspace, so any server can run it.
     Anywhere,
-    /// Its answer is the client's.
+    /// One part runs, and its result goes to the client.
     One(Part),
-    /// Their rows are the client's, in whatever order.
+    /// The rows of all parts go to the client, in any order.
     Appended(Vec<Part>),
-    /// Their rows are the client's, in an order and up to a limit that the router applies.
+    /// The router merges the parts' rows in order, and applies the LIMIT.
     Merged(Merged),
-    /// One after the other in one transaction. Their counts add up.
+    /// The parts run in turn in one transaction, and their affected rows are added up.
     Each(Vec<Part>),
-    /// One after the other in one transaction; none at all where no row is met. An error of one ends them all.
+    /// The steps run in turn in one transaction, until one fails. There are none if no row matches.
     Steps(Vec<WriteStep>),
-    /// This has to be found out first; then the same text is planned again.
+    /// The caller must answer this question, and then plan the same statement again.
     Ask(Question),
 }
 
 impl Route {
-    /// The parts whose answers are the client's. A write of several steps has none.
+    /// The parts whose results go to the client. A write of several steps has none.
     pub fn parts(&self) -> &[Part] {
         match self {
             Route::One(part) => std::slice::from_ref(part),
@@ -127,12 +127,12 @@ impl Route {
         }
     }
 
-    /// Whether it may fail with [`Refusal::Overtaken`], or with a duplicate key for the same reason.
+    /// Whether a concurrent insert may make the route fail, with [`Refusal::Overtaken`] or a duplicate key error.
     pub fn may_be_overtaken(&self) -> bool {
         matches!(self, Route::Steps(steps) if steps.iter().any(|it| it.inserts_one))
     }
 
-    /// The value of `FOUND_ROWS()` after so many rows were read.
+    /// The value of `FOUND_ROWS()` after `read` rows were read.
     pub fn found_rows(&self, read: u64) -> u64 {
         match self {
             Route::Merged(order) => order.found_rows(read),
@@ -154,7 +154,7 @@ impl Route {
         Ok(parts.into_iter().map(step).collect())
     }
 
-    /// All texts that are ready for a server.
+    /// All parts of the route, including those in steps.
     pub fn parts_mut(&mut self) -> Vec<&mut Part> {
         match self {
             Route::Anywhere | Route::Ask(_) => Vec::new(),
@@ -172,15 +172,16 @@ impl Route {
     }
 }
 
-/// A part of a statement that consists of several.
+/// One step of a write that needs several statements.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteStep {
     pub what: StepKind,
-    /// The rows that it changes are those that the client's statement changes.
+    /// Whether the rows that this step changes count as the client's affected rows.
     pub counts: bool,
-    /// Each of them counts as two: it is an UPDATE in the place of ON DUPLICATE KEY UPDATE.
+    /// Whether each changed row counts twice, because this UPDATE replaces ON DUPLICATE KEY UPDATE.
     pub twice: bool,
-    /// It inserts one row, and its plan is right only if no other row is in the way. See [`Refusal::Overtaken`].
+    /// Whether the step inserts one row, and was planned assuming that no row conflicts with it. See
+    /// [`Refusal::Overtaken`].
     pub inserts_one: bool,
 }
 
@@ -198,20 +199,19 @@ impl WriteStep {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepKind {
     Part(Part),
-    /// A statement as a client might send it, to be planned in its turn, when those before it are done. It may name keyspaces that the
-    /// client's text does not.
+    /// A statement to plan like a client's, after the earlier steps. It may name keyspaces that the client's does not.
     Statement(Vec<u8>),
-    /// The same for the table of a consistent lookup, in a transaction that commits ahead of the client's.
+    /// Like `Statement`, for a consistent lookup's table, in a transaction that commits before the client's.
     Lookup(Vec<u8>),
-    /// These are to be deleted after the commit: see [`super::Leftovers`].
+    /// Lookup entries to delete after the commit: see [`super::Leftovers`].
     Leave(Entries),
-    /// The values of these entries lead to other rows now. `marking` is a [`StepKind::Lookup`] for the case that they have passed there
-    /// within the transaction.
+    /// The values of these lookup entries now belong to other rows. `marking` runs as a [`StepKind::Lookup`] if they
+    /// changed rows within this transaction.
     TakeOver {
         old: Entries,
         marking: Option<Vec<u8>>,
     },
-    /// The steps before have stored ids in this table that the planner does not know. The sequence has to pass them.
+    /// Raise the sequence above the ids that earlier steps stored in this table, which the planner does not know.
     RaiseSequence {
         sequence: Sequence,
         keyspace: String,
@@ -219,16 +219,16 @@ pub enum StepKind {
     },
 }
 
-/// A statement's way, with what has to be read before.
+/// A statement's route, with the rows that must be fetched before it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// For the texts of all parts, be they steps or not; read before the first of them is carried out.
+    /// The fetches for all parts and steps. They are read before the first part runs.
     pub fetches: Vec<Fetch>,
     pub route: Route,
     pub new_ids: Option<NewIds>,
-    /// It is an INSERT whose rows all come with their ids, so a server generates none.
+    /// Whether this is an INSERT in which every row already has its id, so that MySQL generates none.
     pub has_sequence: bool,
-    /// It is a write that may store the current time.
+    /// Whether this is a write that may store the current time.
     pub reads_clock: bool,
     pub scatter: Scatter,
     /// The query joins only the first rows of a table, and its answer is right only if it has so many rows. Otherwise it is
@@ -255,7 +255,7 @@ impl Plan {
         }
     }
 
-    /// One that needs nothing but its route.
+    /// A plan that consists only of a route.
     pub fn of(route: Route) -> Self {
         Plan {
             fetches: Vec::new(),
@@ -275,6 +275,6 @@ impl Plan {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scatter {
     pub shards: usize,
-    /// What would keep it from asking all shards.
+    /// Advice on how the statement could avoid querying all shards.
     pub advice: Option<String>,
 }

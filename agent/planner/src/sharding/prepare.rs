@@ -20,7 +20,7 @@ const PASSES: &[Pass] = &[
     pass("first_shard", PassFunction::Tables(in_first_shard)),
 ];
 
-/// Plans a statement to be prepared and not to be run: every table is its part in one shard.
+/// Plans a statement for PREPARE only, not for execution: every table is replaced by its table in one shard.
 pub fn shape(
     sql: &[u8],
     options: &LexOptions,
@@ -30,7 +30,7 @@ pub fn shape(
     let mut plan = with_context(options, modes, catalog, &Answers::default(), |context| {
         pass_loop::plan(context, PASSES, sql)
     })?;
-    // Rows of other servers would change nothing of it.
+    // Rows from other servers would not change the statement's parameters or columns.
     plan.fetches.clear();
     Ok(plan)
 }
@@ -39,7 +39,7 @@ fn in_first_shard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> Pas
     if let Some(question) = table::unknown(statement, all) {
         return planned(Route::Ask(question));
     }
-    // The first shard has the views, too.
+    // Views need no expanding, because the first shard has them too.
     for table in &mut *all {
         table.shards = vec![0];
         table.is_copied = false;

@@ -9,10 +9,10 @@ use vt_sql::{
 
 use crate::sharding::limits::ROWS_ASKED_MAX;
 
-/// Why a statement is not carried out.
+/// Why the planner refuses a statement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The text is no MySQL from this byte on, as far as the router knows.
+    /// The router cannot parse the statement from this byte offset on.
     #[error(
         "You have an error in your SQL syntax, or it is not supported over shards, at byte {0}"
     )]
@@ -62,7 +62,7 @@ pub enum Refusal {
     Scatter(String),
     #[error("Column {0} cannot be copied exactly between shards: it has {1}")]
     Inexact(String, Inexact),
-    /// A routing rule forbids the name, or it fits several tables.
+    /// A routing rule forbids the table name, or the name is ambiguous.
     #[error("{0}")]
     Unrouted(String),
     #[error(
@@ -81,12 +81,12 @@ pub enum Refusal {
         "Other statements leave too little of the router's memory limit of {limit_mib} MiB (memory_max_mb in [router]) to plan this one; retry later, or send less at a time"
     )]
     NoMemory { limit_mib: usize },
-    /// An upsert has met a row that came after the planner had looked for one. The caller undoes the statement and plans it again.
+    /// Another session inserted a conflicting row after the planner's check. The caller undoes and replans the upsert.
     #[error(
         "Duplicate entry, inserted by another session at the same time; run the statement again"
     )]
     Overtaken,
-    /// Planning stopped at a question. [`crate::sharding::route()`] returns that in its place.
+    /// Planning stopped at an unanswered question, which [`crate::sharding::route()`] returns instead of this error.
     #[error("Internal error: the planner is still waiting for the result of one of its queries")]
     Unanswered,
     #[error("Internal error: the planner received a result that does not match its query")]
@@ -94,7 +94,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// For the kinds of statements that applications use and a sharded keyspace does not run.
+    /// The refusal for a kind of statement that sharded keyspaces do not support, if `kind` is one.
     pub fn of_kind(kind: &Kind) -> Option<Self> {
         let what = match kind {
             Kind::Call => {
@@ -131,7 +131,7 @@ impl Refusal {
             | Refusal::TooManyAnswers
             | Refusal::TooLarge { .. }
             | Refusal::AnswerTooLarge { .. } => 1104,
-            // The router's own number.
+            // This code is Vitrail's own, not MySQL's.
             Refusal::NoMemory { .. } => 9013,
             Refusal::ColumnCount(_) => 1136,
             Refusal::Unanswered | Refusal::Confused => 1105,

@@ -27,7 +27,7 @@ pub fn narrow<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Res
     for used in all.iter_mut().filter(|it| it.shards.len() > 1) {
         let shards = used.keyspace.shards;
         let is_there = |it: &usize| !statement.catalog.is_left_out(shards[*it].set);
-        // With nothing left, the statement fails as any other.
+        // If every shard would be skipped, keep them all, so that the statement fails as usual.
         if used.shards.iter().any(is_there) {
             used.shards.retain(is_there);
         }
@@ -67,7 +67,7 @@ fn advice(table: &RoutedTable<'_>) -> Option<String> {
     Some(format!("add a condition on {}", columns.join(" and ")))
 }
 
-/// Leaves the shards that constants of the statement lead to.
+/// Narrows a table's shards to those that the statement's constants map to.
 fn limit(statement: &Statement<'_>, all: &[RoutedTable<'_>], used: &mut RoutedTable<'_>) {
     let Some(table) = used.table else {
         return;

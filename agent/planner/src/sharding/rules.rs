@@ -18,21 +18,21 @@ use vt_vschema::{Keyspace, TableName, Vschema};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::rename::{Rename, renamed};
 
-/// So many words tell what a statement is about.
+/// How many leading tokens are read to find a statement's kind and table.
 const HEAD_MAX: usize = 10;
 
 /// The routing rules of a cluster, ready to use.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    /// By name and role, which may be empty. None: the name is disabled.
+    /// Each rule's target table, by table name and role (which may be empty). `None` means that the name is disabled.
     targets: BTreeMap<(TableName, String), Option<TableName>>,
-    /// The same names without their keyspaces: a text that has none of them is not parsed.
+    /// The table names that have rules, without their keyspaces. SQL that contains none of them is not parsed.
     words: BTreeSet<Vec<u8>>,
     vschema: Vschema,
 }
 
 impl Rules {
-    /// The keyspaces of the document may be left out: they serve sessions without a database.
+    /// Builds the rules from a vschema. Its keyspaces may be left out: only sessions without a database need them.
     pub fn of(vschema: Vschema) -> Self {
         let rules = vschema.routing_rules.rules.iter().filter_map(|rule| {
             let (name, role) = rule
@@ -55,7 +55,7 @@ impl Rules {
         }
     }
 
-    /// The query with the tables that are meant, for a session in keyspace `own`. None: it stays as it is.
+    /// Rewrites the table names of a query by the rules, for a session in keyspace `own`. `None` if nothing changes.
     pub fn apply(
         &self,
         sql: &[u8],
@@ -100,7 +100,7 @@ impl Rules {
         };
         let tree = match parse_from(sql, start, options, modes) {
             Ok(tree) => tree,
-            // Sent as it is, it might write to a table that nobody reads any more.
+            // Refuse unparsable SQL that names a table with a rule: as it is, it might write to a table no longer read.
             Err(error) if is_ruled && error.problem != Problem::NoQuery => return Err(error.into()),
             Err(_) => return Ok(None),
         };
@@ -122,7 +122,7 @@ impl Rules {
         Ok((!renames.is_empty()).then(|| renamed(sql, &tree, &names, &renames)))
     }
 
-    /// The tables with rules that a query names in another case, so that the rules miss them.
+    /// The tables with rules that a query names in different letter case, so that the rules do not match.
     pub fn misspelled(
         &self,
         sql: &[u8],
@@ -172,14 +172,14 @@ impl Rules {
         found
     }
 
-    /// The keyspace that a session without a database means where there is no other.
+    /// The cluster's only keyspace, if it has just one. A session without a database uses it.
     pub fn only(&self) -> Option<&str> {
         let mut all = self.vschema.keyspaces.iter();
         let first = all.next().filter(|it| !it.1.require_explicit_routing)?;
         all.next().is_none().then_some(first.0)
     }
 
-    /// The keyspace of a definition in a session without a database: that which has the table, or the only one.
+    /// The keyspace for DDL in a session without a database: the one that has the table, or else the only keyspace.
     pub fn home(&self, table: Option<&[u8]>) -> Option<&str> {
         let found = table.and_then(|it| {
             let name = TableName {
@@ -191,7 +191,7 @@ impl Rules {
         found.map(|it| it.0).or(self.only())
     }
 
-    /// Gives the sources of a keyspace's reference tables their keyspaces, where these are left out.
+    /// Adds the keyspace to each unqualified source of a keyspace's reference tables.
     pub fn qualify_sources(&self, keyspace: &mut Keyspace) {
         for table in keyspace.tables.values_mut() {
             let source = table.source.parse::<TableName>().ok();
@@ -205,7 +205,7 @@ impl Rules {
         }
     }
 
-    /// The table that one name means.
+    /// Resolves one table name to the table that it is routed to.
     pub fn find(&self, name: &TableName, role: &str) -> Result<TableName, Refusal> {
         let rule = |role: &str| self.targets.get(&(name.clone(), role.to_owned()));
         if let Some(target) = rule(role).or_else(|| rule("")) {
@@ -246,9 +246,9 @@ impl Rules {
 }
 
 enum Head {
-    /// If it has a query, that begins here.
+    /// The offset at which the statement's query begins, if it has one.
     Query(usize),
-    /// It asks what one table is like: DESCRIBE, SHOW COLUMNS, SHOW INDEX, SHOW CREATE TABLE.
+    /// A statement that describes one table: DESCRIBE, SHOW COLUMNS, SHOW INDEX or SHOW CREATE TABLE.
     Table(Option<Span>, Span),
 }
 

@@ -26,20 +26,20 @@ use crate::sharding::plan::Question;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::target::Target;
 
-/// A table of a keyspace where the statement uses it.
+/// One reference to a keyspace's table in a statement.
 #[derive(Clone)]
 pub struct RoutedTable<'a> {
     pub id: TableId,
     pub keyspace: Keyspace<'a>,
-    /// Without quotes.
+    /// The table name, without quotes.
     pub name: Vec<u8>,
-    /// None: its keyspace is not sharded.
+    /// The table's vschema entry. `None` if its keyspace is not sharded.
     pub table: Option<&'a CompiledTable>,
-    /// In ascending order. Empty: no row of it matters.
+    /// The shards to use, in ascending order. Empty if the statement needs none of the table's rows.
     pub shards: Vec<usize>,
-    /// Each shard has all its rows: one of these is as good as another.
+    /// Whether every shard has a full copy of the table, so that any one of `shards` can be read.
     pub is_copied: bool,
-    /// A condition names its shards, be they all.
+    /// Whether a condition has determined `shards`, even if it selects all of them.
     pub is_narrowed: bool,
     pub reduction: Reduction,
 }
@@ -62,7 +62,7 @@ impl RoutedTable<'_> {
             .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// The FOR UPDATE or FOR SHARE that locks its rows. It then has its newest rows, and not those of the snapshot.
+    /// The FOR UPDATE or FOR SHARE clause for this table. With one, the latest rows are read, not the snapshot.
     pub fn lock(&self, statement: &Statement<'_>) -> Option<NodeId> {
         let Statement {
             tree, sql, names, ..
@@ -81,7 +81,7 @@ impl RoutedTable<'_> {
         })
     }
 
-    /// Whether its keyspace has a vschema that does not name it.
+    /// Whether the keyspace has a vschema that does not list this table.
     pub fn is_unlisted(&self) -> bool {
         let vschema = self.keyspace.vschema;
         vschema.is_some_and(|it| it.table(&self.name).is_none())
@@ -91,7 +91,7 @@ impl RoutedTable<'_> {
         self.table.is_some() && self.columns(statement).iter().any(|it| it.is_of_view)
     }
 
-    /// What gives its rows their ids, and the column. None: it has no such column, or all its rows are in one shard, which counts them.
+    /// The table's id sequence and column. `None` without one, or if all rows are in one shard, which numbers them.
     pub fn sequence(&self, statement: &Statement<'_>) -> Option<(Sequence, String)> {
         let table = self.table?;
         let own = self.keyspace.name.to_owned();
@@ -132,7 +132,7 @@ pub fn only_changed<'s, 'a>(
     tables.next().filter(|_| tables.next().is_none())
 }
 
-/// The first thing that the catalog lacks of the statement's tables. The columns of unsharded keyspaces are needed beside other keyspaces.
+/// The first table metadata that the catalog lacks. Unsharded tables count only if several keyspaces are used.
 pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Question> {
     let is_mixed = all
         .iter()
@@ -149,7 +149,7 @@ pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Que
             true => known.is_none_or(|it| it.view.is_none()),
             false => it.is_unlisted() && !columns.is_empty() && known.is_none(),
         };
-        // Whether a view is kept depends on whether its table is another view.
+        // Whether a view stays unexpanded depends on whether its base table is also a view.
         let base = known.and_then(|it| it.view.as_ref()?.only_table.as_ref());
         if let Some(table) = base.filter(|base| {
             catalog.is_granted_singly(keyspace, &it.name)
@@ -169,7 +169,7 @@ fn details_question(table: &RoutedTable<'_>) -> Question {
     }
 }
 
-/// The details of a table, once they are known.
+/// The table's details. If the catalog lacks them, planning stops with a question for them.
 pub fn details<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'_>,
@@ -178,7 +178,7 @@ pub fn details<'a>(
     known.ok_or_else(|| statement.questions.learn(details_question(table)))
 }
 
-/// The statement's tables, each with all its shards. The server's own schemas are left out.
+/// The statement's tables, each with all its shards. Tables in MySQL's system schemas are left out.
 pub fn stored<'a>(statement: &Statement<'a>) -> Result<Vec<RoutedTable<'a>>, Refusal> {
     let mut all = Vec::new();
     for (index, table) in statement.names.tables.iter().enumerate() {
@@ -243,7 +243,7 @@ pub fn kept_view<'a>(
     (is_table && catalog.is_granted_singly(keyspace.name, name)).then_some(table)
 }
 
-/// Where the rows of such a view are. It may rename or leave out the sharding key of its table.
+/// The vschema entry for an unexpanded view of `table`. The view may rename or omit the table's sharding key.
 fn place_of_view(table: Option<&CompiledTable>) -> &CompiledTable {
     match table {
         Some(table) if table.primary().is_some() => CompiledTable::scattered(),
@@ -252,7 +252,7 @@ fn place_of_view(table: Option<&CompiledTable>) -> &CompiledTable {
     }
 }
 
-/// Leaves the shards that a qualifier names. They have to be whole.
+/// Restricts the table to the shards that its qualifier names. The range must match shard boundaries.
 fn choose(
     statement: &Statement<'_>,
     used: &mut RoutedTable<'_>,
@@ -280,8 +280,8 @@ fn choose(
     Ok(())
 }
 
-/// The planner ignores the case of ASCII letters only, and servers that of all. A write must not set a column unnoticed that
-/// places or numbers its rows.
+/// The planner ignores case only for ASCII letters, MySQL for all letters. Ensures that a write cannot set a sharding
+/// or sequence column through a spelling that the planner misses.
 pub fn check_column_spellings(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -292,7 +292,7 @@ pub fn check_column_spellings(
     if matches!(tree.kind(tree.root()), NodeKind::Delete { .. }) {
         return Ok(());
     }
-    // The tables that an UPDATE changes are found by its columns, so there each of them counts.
+    // The tables that an UPDATE changes are derived from its column names, so all its tables are checked.
     let is_update = matches!(tree.kind(tree.root()), NodeKind::Update { .. });
     for used in all
         .iter()
@@ -319,7 +319,7 @@ pub fn check_column_spellings(
     Ok(())
 }
 
-/// The facts about a column of this table.
+/// What the statement's conditions establish about a column of this table.
 pub fn facts<'a>(
     statement: &Statement<'a>,
     table: TableId,
@@ -339,7 +339,7 @@ pub fn facts<'a>(
     facts.filter(move |fact| is_it(names.limited(tree, sql, fact.column)))
 }
 
-/// The shards that a vindex leads to.
+/// The shards that own a vindex's `destination`.
 pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
     match destination {
         Destination::One(id) => (used.keyspace.owners)(&id, &id.next()),
@@ -351,7 +351,7 @@ pub fn owners(used: &RoutedTable<'_>, destination: Destination) -> Vec<usize> {
     }
 }
 
-/// The keys of a table, once they are known.
+/// The table's indexes. If the catalog lacks them, planning stops with a question for them.
 pub fn keys<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<&'a Keys, Refusal> {
     let known = statement.catalog.keys(table.keyspace.name, &table.name);
     known.ok_or_else(|| {
@@ -362,7 +362,7 @@ pub fn keys<'a>(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<&'
     })
 }
 
-/// The schema and name of a table, as they stand there.
+/// The span of a table reference's schema and name in the SQL.
 pub fn path(statement: &Statement<'_>, node: NodeId) -> Span {
     let is_name = |it: &NodeId| statement.tree.kind(*it) == NodeKind::Name;
     let names = statement.tree.children(node).take_while(is_name);
@@ -373,7 +373,7 @@ pub fn path(statement: &Statement<'_>, node: NodeId) -> Span {
     }
 }
 
-/// `shop.customer.id` names a schema that is another one on the server: the table alone is enough.
+/// Drops the keyspace from names like `shop.customer.id`, because the schema has another name on the server.
 pub fn unqualify(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     for node in tree.descendants(tree.root()) {

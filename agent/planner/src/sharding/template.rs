@@ -22,22 +22,22 @@ use crate::sharding::dml::insert_rows::{self, InsertRows};
 use crate::sharding::plan::Part;
 use crate::sharding::table::{RoutedTable, facts, path, stored};
 
-/// Longer texts are planned each time.
+/// Longer statements are planned each time.
 const LENGTH_MAX: usize = 4_096;
 
-/// A text cut at its literals. Two with the same key differ in nothing but their values.
+/// A statement split at its literals. Two statements with the same `key` differ only in their literal values.
 #[derive(Debug, Default)]
 pub struct Skeleton {
     pub key: Vec<u8>,
     literals: Vec<(Span, TokenKind)>,
     has_comment: bool,
-    /// What was read last, so that the router's caches can each ask without lexing it again.
+    /// The last statement read, so that several of the router's caches can use it without lexing it again.
     text: Vec<u8>,
     options: LexOptions,
 }
 
 impl Skeleton {
-    /// Reads a text. False: it is too long, or has a zero byte outside its literals.
+    /// Splits `sql` at its literals. Returns false if it is too long, or has a zero byte outside its literals.
     pub fn read(&mut self, sql: &[u8], options: &LexOptions) -> bool {
         if sql.len() > LENGTH_MAX {
             return false;
@@ -68,7 +68,7 @@ impl Skeleton {
             at = token.span.end;
         }
         self.key.extend_from_slice(&sql[at..]);
-        // Only the marks may be zero bytes, or another text could have the same key.
+        // Zero bytes in the key must all be literal markers, or two different statements could share a key.
         let is_clear = self.key.iter().filter(|it| **it == 0).count() == self.literals.len();
         if !is_clear {
             *self = Self::default();
@@ -76,37 +76,37 @@ impl Skeleton {
         is_clear
     }
 
-    /// Comments are part of the key, and those with a trace id never repeat.
+    /// Whether the statement has a comment. Comments are part of the key, and those with a trace id never repeat.
     pub fn has_comment(&self) -> bool {
         self.has_comment
     }
 
-    /// Where the text begins that follows so many literals.
+    /// The byte offset of the text that follows the first `segment` literals.
     fn start(&self, segment: usize) -> usize {
         let before = segment.checked_sub(1).and_then(|it| self.literals.get(it));
         before.map_or(0, |(span, _)| span.end)
     }
 }
 
-/// What is known of all texts with one key.
+/// A reusable plan for all statements with the same skeleton key.
 #[derive(Debug)]
 pub struct Template {
-    /// The literal that says where the rows lie.
+    /// The index of the literal that determines the shard.
     decides: usize,
     column: Column,
-    /// It is an INSERT, and this fills the column. A 0 there asks for a number.
+    /// For an INSERT, the sequence that fills the column. A value of 0 requests a generated id.
     sequence: Option<Sequence>,
-    /// It is an INSERT whose plan may depend on the table's unique keys.
+    /// Whether this is an INSERT whose plan may depend on the table's unique keys.
     needs_keys: bool,
     vindex: Arc<Vindex>,
     table: Vec<u8>,
-    /// Where the table's name stands: behind so many literals, from there to there.
+    /// The position of the table name: the number of literals before it, then its span within that segment.
     segment: usize,
     name: Span,
 }
 
 impl Template {
-    /// Of a text that was planned as `part`.
+    /// Builds a template from a statement that was planned as `part`.
     pub fn of(
         sql: &[u8],
         skeleton: &Skeleton,
@@ -165,7 +165,7 @@ impl Template {
             segment,
             name: Span::new(name.start - start, name.end - start),
         };
-        // Whatever else the plan has changed in the text is not known here.
+        // The template is valid only if it reproduces the planned SQL, which may have had other rewrites.
         let (_, text) = template.fill(sql, skeleton, options, &table.keyspace)?;
         (text == part.text.bytes && part.text.holes.is_empty()).then_some(template)
     }
@@ -178,7 +178,7 @@ impl Template {
         self.needs_keys
     }
 
-    /// The id that an INSERT with the same key stores, and the sequence that must be past it before this plan may be used.
+    /// The explicit id that a matching INSERT stores, and the sequence that must be past it before the plan is used.
     pub fn explicit_id(&self, sql: &[u8], skeleton: &Skeleton) -> Option<(&Sequence, u64)> {
         let sequence = self.sequence.as_ref()?;
         let (span, _) = skeleton.literals.get(self.decides)?;
@@ -188,7 +188,7 @@ impl Template {
         ))
     }
 
-    /// The shard for a text with the same key, and the text there. None: its value is none that says so by itself.
+    /// The shard and rewritten SQL for a matching statement. `None` if its literal alone does not determine a shard.
     pub fn fill(
         &self,
         sql: &[u8],
@@ -205,7 +205,7 @@ impl Template {
         Some((shard, filled))
     }
 
-    /// The first half of [`Template::fill`]: where the rows lie.
+    /// The first half of [`Template::fill`]: computes the keyspace id.
     pub fn id(&self, sql: &[u8], skeleton: &Skeleton, options: &LexOptions) -> Option<KeyspaceId> {
         let (span, literal) = *skeleton.literals.get(self.decides)?;
         let text = span.of(sql);
@@ -240,7 +240,7 @@ impl Template {
         }
     }
 
-    /// The second half: appends the text for the shard with that schema. Only the table's name changes.
+    /// The second half of [`Template::fill`]: appends the SQL, with the table name qualified by `schema`.
     pub fn write(&self, sql: &[u8], skeleton: &Skeleton, schema: &str, out: &mut Vec<u8>) {
         let start = skeleton.start(self.segment);
         out.reserve(sql.len() + schema.len() + "``.``".len());
@@ -271,7 +271,7 @@ fn deciding(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &str) ->
     }
 }
 
-/// Which of the literals a node is.
+/// The index of a node among the skeleton's literals.
 fn literal(tree: &Tree, node: NodeId, skeleton: &Skeleton) -> Option<usize> {
     let node = tree.bare(node);
     let is_one = matches!(
@@ -283,7 +283,7 @@ fn literal(tree: &Tree, node: NodeId, skeleton: &Skeleton) -> Option<usize> {
     all.position(|(literal, _)| is_one && *literal == span)
 }
 
-/// Whether the statement writes what decides where rows lie, or where they are looked up: then its other values matter.
+/// Whether the statement writes sharding or lookup columns, so that its other literals affect the plan too.
 fn changes_keys(statement: &Statement<'_>, used: &RoutedTable<'_>, table: &CompiledTable) -> bool {
     let Statement { tree, sql, .. } = statement;
     let root = tree.root();
@@ -298,9 +298,9 @@ fn changes_keys(statement: &Statement<'_>, used: &RoutedTable<'_>, table: &Compi
                 keys.any(|it| it.as_bytes().eq_ignore_ascii_case(&name))
             })
         }
-        // Rows that go may have rows in lookup tables.
+        // Deleted rows may have entries in lookup tables.
         NodeKind::Delete { .. } => table.vindexes.len() > 1,
-        // REPLACE may have to look into other shards.
+        // REPLACE is excluded: it may have to check other shards.
         NodeKind::Insert { replace: false, .. } => match &table.vindexes[..] {
             [only] => used
                 .sequence(statement)

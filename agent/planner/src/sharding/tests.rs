@@ -79,7 +79,7 @@ fn describe(sql: &str) -> String {
                     probe.count
                 ])
             }
-            // These plans are those without join keys. `join_keys` has the others.
+            // These cases are planned without join keys; `join_keys` tests plans with them.
             Question::Estimates(_) => Answer::Estimates(Vec::new()),
             Question::Probe(_) | Question::Snapshot | Question::LockLookup(_) => Answer::Nothing,
             _ => return asked + &show(&plan),
@@ -137,7 +137,7 @@ fn show(plan: &Plan) -> String {
 }
 
 #[test]
-fn a_plan_holds_for_other_values() {
+fn a_template_gives_the_right_plan_for_other_literal_values() {
     let shop = shop();
     let (options, modes) = (LexOptions::default(), Modes::default());
     let plan = |sql: &str| match route(sql.as_bytes(), &options, modes, &shop, &Answers::default())
@@ -200,7 +200,7 @@ fn a_plan_holds_for_other_values() {
     }
 }
 
-/// With `{0}` where the rows of the first fetch belong.
+/// The SQL with a marker for the rows of each fetch: `{0}` for the first.
 fn with_holes(text: &Text) -> Vec<u8> {
     let mut shown = text.bytes.clone();
     for hole in text.holes.iter().rev() {
@@ -211,7 +211,7 @@ fn with_holes(text: &Text) -> Vec<u8> {
 }
 
 #[test]
-fn statements_go_where_their_rows_lie() {
+fn statements_are_routed_to_the_shards_of_their_rows() {
     check_cases("sharding.case", describe);
 }
 
@@ -242,7 +242,7 @@ fn a_scatter_can_be_forbidden() {
 
 /// A case begins with the session's keyspace or `-`, and its role.
 #[test]
-fn rules_say_which_table_is_meant() {
+fn routing_rules_redirect_table_names() {
     let document = r#"{
         "keyspaces": {"old": {"tables": {"twice": {}}}, "new": {"tables": {"twice": {}, "once": {}}}},
         "routing_rules": {"rules": [

@@ -13,7 +13,7 @@ use super::Like;
 /// A statement that Vitess has and MySQL does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// SHOW VITESS_SHARDS: `Shards`, each as `keyspace/-80`, which LIKE compares.
+    /// SHOW VITESS_SHARDS: the column `Shards`, with values like `keyspace/-80`. LIKE filters on them.
     Shards(Option<Like>),
     /// SHOW VITESS_TABLETS: `Cell`, `Keyspace`, `Shard`, `TabletType`, `State`, `Alias`, `Hostname`, `PrimaryTermStartTime`. LIKE
     /// compares the host's name.
@@ -21,19 +21,19 @@ pub enum Command {
     /// SHOW VITESS_REPLICATION_STATUS: `Keyspace`, `Shard`, `TabletType`, `Alias`, `Hostname`, `ReplicationSource`,
     /// `ReplicationHealth`, `ReplicationLag`, `ThrottlerStatus`
     ReplicationStatus(Option<Like>),
-    /// SHOW VITESS_TARGET: `Target`
+    /// SHOW VITESS_TARGET, which returns the column `Target`.
     Target,
-    /// SHOW VITESS_METADATA VARIABLES: `Key`, `Value`
+    /// SHOW VITESS_METADATA VARIABLES, which returns the columns `Key` and `Value`.
     Metadata(Option<Like>),
-    /// SHOW KEYSPACES, SHOW VITESS_KEYSPACES: `Database`
+    /// SHOW KEYSPACES or SHOW VITESS_KEYSPACES, which return the column `Database`.
     Keyspaces(Option<Like>),
     /// SHOW VSCHEMA TABLES: [`super::tables`]
     VschemaTables,
     /// SHOW VSCHEMA KEYSPACES: [`super::keyspaces`]
     VschemaKeyspaces,
-    /// SHOW VSCHEMA VINDEXES: [`super::vindexes`], of one table [`super::table_vindexes`]
+    /// SHOW VSCHEMA VINDEXES: see [`super::vindexes`], or [`super::table_vindexes`] if a table is given.
     VschemaVindexes(Option<TableName>),
-    /// SHOW GLOBAL GTID_EXECUTED, perhaps FROM a keyspace: `db_name`, `gtid_executed`, `shard`
+    /// SHOW GLOBAL GTID_EXECUTED [FROM keyspace], which returns `db_name`, `gtid_executed` and `shard`.
     GtidExecuted(Option<String>),
     AlterVschema(AlterVschema),
     /// SHOW VITESS_MIGRATIONS. LIKE compares the uuid and the status.
@@ -41,17 +41,17 @@ pub enum Command {
     /// ALTER VITESS_MIGRATION and REVERT VITESS_MIGRATION
     Migration {
         uuid: String,
-        /// `None`: a form that is not supported.
+        /// The requested action. `None` if it is not supported.
         verb: Option<MigrationVerb>,
     },
-    /// SHOW VITRAIL RECORDING, which is not of Vitess: `Transaction`, `Statement`, `Skipped`
+    /// SHOW VITRAIL RECORDING (not in Vitess), which returns `Transaction`, `Statement` and `Skipped`.
     Recording,
-    /// SHOW VITRAIL EXPORT, which is not of Vitess either: `Programs`, `Partial_commits`
+    /// SHOW VITRAIL EXPORT (not in Vitess), which returns `Programs` and `Partial_commits`.
     Export,
     Vexplain {
-        /// `None`: nothing was said.
+        /// The kind of VEXPLAIN. `None` if the statement names none.
         what: Option<Vexplain>,
-        /// Where the statement behind it begins.
+        /// The byte offset of the statement to explain.
         from: usize,
     },
 }
@@ -68,20 +68,20 @@ pub enum MigrationVerb {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vexplain {
-    /// [`super::plan`]
+    /// Shows the plan; see [`super::plan`].
     Plan,
-    /// What each shard gets, by running it.
+    /// Runs the statement and lists the queries sent to each shard.
     Queries,
-    /// The same with the servers' own plans.
+    /// Like `Queries`, with MySQL's own plan for each query.
     All,
-    /// The plan with what happened when it ran.
+    /// Runs the statement and shows its plan with what happened at run time.
     Trace,
-    /// [`super::keys`]
+    /// Lists the columns used to filter, join and group; see [`super::keys`].
     Keys,
 }
 
 impl Command {
-    /// Reads a statement, if it is one of these. Of all others it looks at the first word, or at the first two.
+    /// Parses `sql` if it is one of these commands. For any other statement it reads at most two words.
     pub fn find(sql: &[u8], options: &LexOptions) -> Result<Option<Self>, AlterVschemaError> {
         let mut cursor = Cursor::new(sql, 0, options).of_one_statement();
         let words = CommandReader { sql, options };
@@ -164,7 +164,7 @@ impl CommandReader<'_> {
         }
     }
 
-    /// `LIKE 'pattern'`. Vitess reads past WHERE, too.
+    /// Parses `LIKE 'pattern'`. A WHERE clause is ignored, as in Vitess.
     fn like(&self, mut cursor: Cursor<'_>) -> Option<Like> {
         if !cursor.accept(Keyword::Like) {
             return None;
@@ -174,7 +174,7 @@ impl CommandReader<'_> {
         Some(Like::new(value))
     }
 
-    /// `ON keyspace.table`, `FROM table`
+    /// Parses `ON keyspace.table` or `FROM table`.
     fn table(&self, mut cursor: Cursor<'_>) -> Option<TableName> {
         cursor
             .next()
@@ -192,7 +192,7 @@ impl CommandReader<'_> {
         Some(TableName { keyspace, table })
     }
 
-    /// The first word is no statement's.
+    /// Parses the optional kind after VEXPLAIN. That is unambiguous: no statement starts with one of these words.
     fn vexplain(&self, mut cursor: Cursor<'_>) -> Command {
         const WORDS: [(&str, Vexplain); 5] = [
             ("plan", Vexplain::Plan),

@@ -5,32 +5,32 @@ use vt_sql::{LexOptions, Lexer, TokenKind};
 
 const OPENING: &[u8] = b"/*vt+";
 
-/// What stands in the comments behind the first word of a statement.
+/// The directives in the comments after the first word of a statement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Directives {
-    /// Then the statement ends.
+    /// The statement is aborted after this many milliseconds.
     pub query_timeout_ms: Option<u64>,
-    /// It may read all shards where that is forbidden.
+    /// Lets the statement run on all shards even if scatter queries are forbidden.
     pub allow_scatter: bool,
-    /// A SELECT answers with what the other shards have when one fails.
+    /// If a shard fails, a SELECT returns the rows of the other shards.
     pub scatter_errors_as_warnings: bool,
-    /// Each shard commits by itself.
+    /// Each shard commits independently.
     pub multi_shard_autocommit: bool,
     pub ignore_max_memory_rows: bool,
     pub ignore_max_payload_size: bool,
     /// VEXPLAIN may run a statement that writes.
     pub execute_dml_queries: bool,
-    /// For statistics.
+    /// A label for statistics.
     pub workload_name: Option<String>,
-    /// From 0, which comes first, to 100.
+    /// The priority, from 0 (highest) to 100.
     pub priority: Option<u8>,
-    /// Names that mean nothing here: misspelt, or new.
+    /// Directive names that are not recognized: misspelt, or new.
     pub unknown: Vec<String>,
-    /// What is wrong with a value, in a sentence each. The directive does not count.
+    /// One message for each invalid value. Such a directive is ignored.
     pub wrong: Vec<String>,
 }
 
-/// They choose among ways of Vitess that give the same answer.
+/// Directives that are ignored, because they only choose among Vitess strategies with the same result.
 const IGNORED: [&str; 4] = [
     "ALLOW_HASH_JOIN",
     "CONSOLIDATOR",
@@ -39,7 +39,7 @@ const IGNORED: [&str; 4] = [
 ];
 
 impl Directives {
-    /// Looks at the first word of a text and the comments behind it, and no further.
+    /// Parses the directives in the comments after the first word of `sql`. Reads no further.
     pub fn find(sql: &[u8], options: &LexOptions) -> Self {
         let mut directives = Directives::default();
         let mut tokens = Lexer::new(sql, options).skip_while(|token| token.kind.is_trivia());

@@ -33,7 +33,7 @@ impl Operator {
     }
 }
 
-/// One row with the column `JSON`. `sets` has the names of replica sets by their numbers.
+/// Returns the plan as one row with the column `JSON`. `sets` maps a replica set's index to its name.
 pub fn plan(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Rows {
     let mut root = route(sql, plan, sets);
     let fetches = plan.fetches.iter().map(|fetch| Operator {
@@ -43,7 +43,7 @@ pub fn plan(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Rows {
     root.inputs.splice(0..0, fetches);
     root.passes.clone_from(&plan.passes);
     let mut rows = Rows::new(&["JSON"]);
-    // It has nothing that JSON could not say.
+    // Serializing an `Operator` cannot fail.
     let text = serde_json::to_string_pretty(&root).unwrap_or_default();
     rows.push([text]);
     rows
@@ -82,7 +82,7 @@ fn route(sql: &[u8], plan: &Plan, sets: &dyn Fn(usize) -> String) -> Operator {
                 ..Operator::new("OneTransaction")
             }
         }
-        // A plan that is whole asks nothing.
+        // The plan is incomplete: it shows what the planner has to ask first.
         Route::Ask(question) => {
             let operator_type = match question {
                 Question::Columns { .. } => "ColumnsFirst",
@@ -110,7 +110,7 @@ fn asking(operator_type: &'static str, query: &[u8]) -> Operator {
     }
 }
 
-/// Where rows of other servers will stand, a comment names their table.
+/// The operator for one part. In its SQL, a comment with the table name marks where fetched rows will go.
 fn part(
     operator_type: &'static str,
     part: &Part,

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// `%` is any text and `_` any byte. Upper and lower case are alike, as in the server's own lists.
+/// A LIKE pattern: `%` matches any text and `_` any byte. It is case-insensitive, as in MySQL's SHOW.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Like(Vec<u8>);
 
 impl Like {
-    /// Takes the value of the string, in which a backslash may still stand before a wildcard.
+    /// Takes the string's decoded value, in which a backslash may still escape a wildcard.
     pub fn new(pattern: impl Into<Vec<u8>>) -> Self {
         Like(pattern.into())
     }
@@ -15,7 +15,7 @@ impl Like {
     pub fn matches(&self, text: &[u8]) -> bool {
         let pattern = &self.0;
         let (mut at, mut next) = (0, 0);
-        // Behind the last `%`, and where the text was then: from there it is tried again, one byte further on.
+        // Where to backtrack to: the positions in pattern and text at the last `%`. Each retry skips one more byte.
         let mut again = None;
         while at < text.len() {
             let literal = match pattern.get(next..) {
@@ -61,7 +61,7 @@ mod tests {
     use super::Like;
 
     #[test]
-    fn wildcards_are_those_of_sql() {
+    fn like_matches_sql_wildcards_and_escapes() {
         for (pattern, text, matches) in [
             ("shop/%", "shop/-80", true),
             ("%HOP%", "shop/-80", true),

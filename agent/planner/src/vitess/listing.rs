@@ -4,7 +4,7 @@ use vt_vschema::{ForeignKeyMode, Keyspace, VindexDefinition};
 
 use super::Rows;
 
-/// SHOW VSCHEMA TABLES, of the session's keyspace.
+/// The result of SHOW VSCHEMA TABLES for the session's keyspace.
 pub fn tables(keyspace: &Keyspace) -> Rows {
     let mut rows = Rows::new(&["Tables"]);
     for table in keyspace.tables.keys() {
@@ -13,7 +13,7 @@ pub fn tables(keyspace: &Keyspace) -> Rows {
     rows
 }
 
-/// SHOW VSCHEMA KEYSPACES. The comment says what is wrong with one.
+/// The result of SHOW VSCHEMA KEYSPACES. The `Comment` column reports errors in a vschema.
 pub fn keyspaces<'a>(keyspaces: impl IntoIterator<Item = (&'a str, &'a Keyspace)>) -> Rows {
     let mut rows = Rows::new(&["Keyspace", "Sharded", "Foreign Key", "Comment"]);
     for (name, keyspace) in keyspaces {
@@ -31,7 +31,7 @@ pub fn keyspaces<'a>(keyspaces: impl IntoIterator<Item = (&'a str, &'a Keyspace)
     rows
 }
 
-/// SHOW VSCHEMA VINDEXES
+/// The result of SHOW VSCHEMA VINDEXES.
 pub fn vindexes<'a>(keyspaces: impl IntoIterator<Item = (&'a str, &'a Keyspace)>) -> Rows {
     let mut rows = Rows::new(&["Keyspace", "Name", "Type", "Params", "Owner"]);
     for (keyspace, document) in keyspaces {
@@ -43,7 +43,7 @@ pub fn vindexes<'a>(keyspaces: impl IntoIterator<Item = (&'a str, &'a Keyspace)>
     rows
 }
 
-/// SHOW VSCHEMA VINDEXES ON table. `None`: the vschema does not have it.
+/// The result of SHOW VSCHEMA VINDEXES ON table. `None` if the table is not in the vschema.
 pub fn table_vindexes(keyspace: &Keyspace, table: &str) -> Option<Rows> {
     let mut rows = Rows::new(&["Columns", "Name", "Type", "Params", "Owner"]);
     for used in &keyspace.tables.get(table)?.column_vindexes {
@@ -57,7 +57,7 @@ pub fn table_vindexes(keyspace: &Keyspace, table: &str) -> Option<Rows> {
     Some(rows)
 }
 
-/// `a=b; c=d`
+/// Formats a vindex's parameters as `a=b; c=d`.
 fn params(vindex: &VindexDefinition) -> String {
     let params = vindex
         .params

@@ -107,12 +107,12 @@ fn check(name: &str, answer: impl Fn(&str) -> String) {
 }
 
 #[test]
-fn statements_of_vitess_are_understood() {
+fn vitess_statements_are_parsed_and_answered() {
     check("vitess.case", answer);
 }
 
 #[test]
-fn databases_may_have_roles_and_shards_in_their_names() {
+fn database_names_with_roles_and_shards_are_parsed() {
     check("vitess_target.case", |text| match Target::parse(text) {
         Some(target) => format!("{target:?}"),
         None => "no target".to_owned(),
@@ -120,7 +120,7 @@ fn databases_may_have_roles_and_shards_in_their_names() {
 }
 
 #[test]
-fn comments_behind_the_first_word_are_for_the_router() {
+fn directives_are_parsed_from_comments_after_the_first_word() {
     check("vitess_directives.case", |sql| {
         let directives = Directives::find(sql.as_bytes(), &LexOptions::default());
         let default = format!("{:#?}", Directives::default());
@@ -137,7 +137,7 @@ fn comments_behind_the_first_word_are_for_the_router() {
 }
 
 #[test]
-fn a_plan_names_servers_schemas_and_texts() {
+fn vexplain_plan_shows_replica_sets_schemas_and_sql() {
     let part = |set, schema: &str, sql: &str| Part::new(set, schema.to_owned(), sql);
     let mut text = Text::from("SELECT * FROM (SELECT 1");
     text.push_hole(0);

@@ -32,7 +32,7 @@ struct Usage {
     select_columns: BTreeSet<String>,
 }
 
-/// One row with the column `ColumnUsage`, a JSON text. The statement begins at `from`.
+/// Returns one row with the JSON column `ColumnUsage`, for the statement at byte offset `from`.
 pub fn keys(sql: &[u8], from: usize, options: &LexOptions, modes: Modes) -> Result<Rows, Refusal> {
     let tree = parse_from(sql, from, options, modes).map_err(|error| match error.problem {
         Problem::Expected(_) => Refusal::Syntax(error.span.start),
@@ -96,7 +96,7 @@ impl UsageReader<'_> {
         usage
     }
 
-    /// `a = b` of two tables joins them; anything else filters by each column that it compares.
+    /// Records `a = b` across two tables as a join, and the columns of any other comparison as filters.
     fn add_condition(&self, condition: NodeId, usage: &mut Usage) {
         let mut sides = self.tree.children(condition).map(|it| self.tree.bare(it));
         let sides = (sides.next(), sides.next());
@@ -136,7 +136,7 @@ impl UsageReader<'_> {
         })
     }
 
-    /// The columns anywhere below a node, but for those of subqueries, which are blocks of their own.
+    /// All columns below a node, except those in subqueries, which are separate blocks.
     fn columns(&self, id: NodeId) -> Vec<String> {
         let mut found = Vec::new();
         let mut open: Vec<_> = self.tree.children(id).collect();
@@ -150,7 +150,7 @@ impl UsageReader<'_> {
         found
     }
 
-    /// `table.column`, with the table's own name where the column comes from a stored one.
+    /// Formats a column as `table.column`. For a base table it uses the real name, not the alias.
     fn column(&self, id: NodeId) -> Option<String> {
         if self.tree.kind(id) != NodeKind::Column {
             return None;

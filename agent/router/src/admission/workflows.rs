@@ -8,7 +8,7 @@ use super::Admission;
 use crate::backend::layout::NO_SUCH_TABLE;
 use crate::error::{RouterError, WorkflowError};
 
-/// A dump would save the rows of such a table as if they were current.
+/// Refuses SQL that names a parked table, whose rows a dump would save as if they were current.
 pub(super) fn check_unparked(sql: &[u8], options: &LexOptions) -> Result<(), RouterError> {
     let names = Lexer::new(sql, options).filter(|it| it.kind.is_name());
     match names

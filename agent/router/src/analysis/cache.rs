@@ -10,7 +10,7 @@ use vt_sql::{LexOptions, Span, Statement, Traits, append_key, classify};
 
 use super::is_query;
 
-/// When there are so many, all are dropped.
+/// The cache is cleared when it reaches this many entries.
 const ENTRIES_MAX: usize = 2_000;
 
 #[derive(Debug, Default)]
@@ -22,13 +22,13 @@ pub struct StatementCache {
 struct Entry {
     options: LexOptions,
     first: Statement,
-    /// The bytes behind the statement, such as a semicolon. Its end moves with the lengths of its literals.
+    /// The number of bytes after the statement, such as a semicolon. Its end offset varies with its literals.
     trailing: usize,
     digest_key: Box<[u8]>,
 }
 
 impl StatementCache {
-    /// Classifies the first statement of a text. A known one needs no allocation.
+    /// Classifies the first statement of a text. A cache hit does not allocate.
     pub fn classify(&self, skeleton: &mut Skeleton, sql: &[u8], options: &LexOptions) -> Statement {
         if !skeleton.read(sql, options) || skeleton.has_comment() {
             return classify(sql, options);
@@ -77,7 +77,7 @@ impl StatementCache {
     }
 }
 
-/// Whether nothing in its classification depends on a literal, or on a position behind one.
+/// Whether the classification can be cached: it must not depend on a literal, or on an offset after one.
 fn is_plain(first: &Statement) -> bool {
     is_query(&first.kind)
         && (first.traits.is_empty() || first.traits == Traits::LOCKING_READ)
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remembered_statement_is_classified_like_a_new_one() {
+    fn a_cached_statement_is_classified_like_an_uncached_one() {
         let (cache, mut skeleton) = (StatementCache::default(), Skeleton::default());
         let ansi = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
         for options in [LexOptions::default(), ansi] {

@@ -4,15 +4,15 @@ use std::borrow::Cow;
 
 use vt_sql::{Kind, LexOptions, Lexer, Statement, TokenKind, string_value};
 
-/// Where the text stands that is prepared.
+/// Where a PREPARE takes its SQL from.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Source<'a> {
     Text(Cow<'a, [u8]>),
-    /// With its `@`.
+    /// The name of a user variable, including its `@`.
     Variable(&'a [u8]),
 }
 
-/// What a statement prepares, if it is PREPARE.
+/// The source of the prepared SQL, if the statement is a PREPARE.
 pub fn source<'a>(
     statement: &Statement,
     sql: &'a [u8],
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_prepared_is_found() {
+    fn the_sql_or_variable_of_a_prepare_is_extracted() {
         let options = LexOptions::default();
         let found = |sql: &'static [u8]| source(&classify(sql, &options), sql, &options);
         let text = |text: &'static [u8]| Some(Source::Text(Cow::Borrowed(text)));

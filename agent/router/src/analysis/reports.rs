@@ -9,15 +9,15 @@ use vt_sql::{Assignment, Kind, LexOptions, Lexer, Scope, Span, TokenKind, statem
 use crate::error::RouterError;
 use crate::pool::settings::Untracked;
 
-/// What is told in any case.
+/// The variables that are always tracked, because the router needs them to parse SQL.
 const READ_BY: [&str; 2] = ["sql_mode", "character_set_client"];
 
-/// What each text begins with that sets the character set of the connection.
+/// The first word of every statement that sets the connection's character set.
 const SET: &[u8] = b"SET";
-/// Stands in front of all that the text sets, so that the value does not last: what the server reports is the one at the end.
+/// Makes the server report the collation. It goes first in the SET, so later assignments override the value.
 const COLLATION: &[u8] = b" @@SESSION.collation_connection=DEFAULT,";
 
-/// Does it set the collation of the connection without naming it?
+/// Whether the assignments change `collation_connection` implicitly, as SET NAMES does.
 pub(super) fn hides_collation(assignments: &[Assignment]) -> bool {
     assignments.iter().any(|it| {
         matches!(it.scope, Scope::Names | Scope::CharacterSet)
@@ -25,7 +25,7 @@ pub(super) fn hides_collation(assignments: &[Assignment]) -> bool {
     })
 }
 
-/// The text with what is told in any case added to each choice in it, and the collation to each SET that hides it.
+/// Adds `READ_BY` to each list of tracked variables, and `COLLATION` to each SET that changes it implicitly.
 pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterError> {
     let mut out = Vec::with_capacity(sql.len() + 512);
     let mut from = 0;
@@ -36,7 +36,7 @@ pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterE
         let is_choice = |it: &&Assignment| {
             it.scope == Scope::Session && Untracked::by(&it.name) == Untracked::Reports
         };
-        // A client that chooses would be told of it.
+        // Not if the client sets its own tracked variables: it would receive the extra report.
         if hides_collation(&assignments) && !assignments.iter().any(|it| is_choice(&it)) {
             let behind = statement.span.start + SET.len();
             out.extend_from_slice(&sql[from..behind]);
@@ -56,7 +56,7 @@ pub fn keep_reports(sql: &[u8], options: &LexOptions) -> Result<Vec<u8>, RouterE
     Ok(out)
 }
 
-/// Whether an expression stays within parentheses that are put around it.
+/// Whether the expression's parentheses are balanced, so that it cannot escape from enclosing ones.
 fn is_closed(sql: &[u8], value: Span, options: &LexOptions) -> bool {
     let tokens = Lexer::from_offset(sql, value.start, options);
     let inside = tokens.take_while(|token| token.span.end <= value.end);
@@ -71,7 +71,7 @@ fn is_closed(sql: &[u8], value: Span, options: &LexOptions) -> bool {
     depth == Some(0) && value.start < value.end
 }
 
-/// A server refuses a list that names a variable twice.
+/// Writes `value` plus the `READ_BY` variables that it lacks. MySQL rejects a list with duplicates.
 fn put_choice(out: &mut Vec<u8>, value: &[u8]) {
     let value = match value.eq_ignore_ascii_case(b"default") {
         true => &b"@@GLOBAL.session_track_system_variables"[..],
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn each_choice_is_added_to() {
+    fn each_assignment_to_session_track_system_variables_is_extended() {
         let sql = "SET @a = 1, session_track_system_variables = CONCAT('a', 'b'), @b = 2; \
             SET @@session .session_track_system_variables = DEFAULT";
         let kept = kept(sql).unwrap();
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_collation_is_asked_for_where_it_is_hidden() {
+    fn a_set_that_changes_the_collation_implicitly_is_made_to_report_it() {
         let with = |sql: &str| sql.replace('^', " @@SESSION.collation_connection=DEFAULT,");
         for sql in [
             "SET^ NAMES utf8mb4 COLLATE utf8mb4_bin",
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn no_choice_leaves_its_parentheses() {
+    fn a_tracked_variable_list_with_unbalanced_parentheses_is_refused() {
         for value in [
             "'' AS v) AS a WHERE 0 UNION SELECT 'a' FROM (SELECT 1",
             "'a')",

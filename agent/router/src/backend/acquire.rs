@@ -23,7 +23,7 @@ use crate::pool::connection::{ConnectError, Connection};
 use crate::pool::place::ServerPlace;
 use crate::state::{Lease, Role, State, Xa};
 
-/// A connection for the statement, aligned with the session; waits for a primary if need be.
+/// Returns a connection for the statement, set to the session's state. Waits for a primary if necessary.
 pub async fn acquire(
     worker: &Worker,
     state: &mut State,
@@ -34,7 +34,7 @@ pub async fn acquire(
         Box::pin(super::moving::wait_for_shards(worker, state, request)).await?;
     }
     let lease = pin!(find(worker, state, request, retries)).await?;
-    // Another connection, or one that was used to bring it here, would tell of something else.
+    // A different connection, or one that ran setup statements, would report another statement's counts.
     if request.traits.intersects(Traits::COUNTS)
         && state.answered > 0
         && !state.is_counted_by(&lease.connection)
@@ -54,7 +54,7 @@ async fn find(
     loop {
         let resolution = resolve(worker, state, request, retries.at_primary);
         if state.lease.is_none() && state.is_pinned() {
-            // Its connection could not be used again, which was found between two statements.
+            // The session's pinned connection was found to be unusable between two statements.
             survive_loss(state, resolution.replica_set(), request)?;
         }
         if let Resolution::Ready(place) = &resolution {
@@ -102,7 +102,7 @@ async fn find(
                 biased;
                 lent = lent => lent?,
                 () = state.process.interrupted() => return Err(RouterError::Interrupted),
-                // Its host may be gone with all the connections that are tried there, one after the other.
+                // The server was replaced. Its host may be down, where one connection after another would hang.
                 () = given_up => continue,
             }
         };
@@ -119,7 +119,7 @@ async fn find(
     }
 }
 
-/// Logs the session in where its primary will be soon. Else all sessions would do so at once, while writes wait for them.
+/// Logs the session in at the next primary in advance. Otherwise all sessions would log in at once, delaying writes.
 fn enter_successor(worker: &Worker, state: &mut State, place: &ServerPlace) {
     let is_known = |successor: &Rc<Bucket>| {
         let known = state.successor.as_ref();
@@ -134,7 +134,7 @@ fn enter_successor(worker: &Worker, state: &mut State, place: &ServerPlace) {
     state.successor = Some(Rc::clone(successor));
 }
 
-/// Lets a read wait until its replica has what the session wrote. `None`: another server has to answer.
+/// Makes a read wait until its replica has applied the session's writes. `None`: another server has to answer.
 async fn check_reads(
     worker: &Worker,
     state: &mut State,
@@ -148,7 +148,7 @@ async fn check_reads(
     let has = tokio::select! {
         biased;
         has = Box::pin(has_own_writes(worker, state, &mut lease, request)) => has,
-        // The connection is in the middle of the wait: nobody uses it again.
+        // The connection is still waiting on the server, so it is dropped and not reused.
         () = state.process.interrupted() => return Err(RouterError::Interrupted),
     };
     if has == Ok(true) {
@@ -170,16 +170,16 @@ async fn check_reads(
     Ok(None)
 }
 
-/// May the session go on with the connection it holds?
+/// Whether the session can keep using the connection that it holds.
 #[expect(
     clippy::large_enum_variant,
     reason = "lives for one match; a box would be an allocation for each statement of a transaction"
 )]
 enum Kept {
     Yes(Lease),
-    /// It was let go: find another.
+    /// The connection was released; another one is needed.
     No,
-    /// The primary moves: the session still holds the connection, the statement waits.
+    /// The primary is changing: the session keeps the connection, and the statement waits.
     Later,
 }
 
@@ -192,7 +192,7 @@ async fn keep_lease(
 ) -> Result<Kept, RouterError> {
     let in_transaction = state.is_in_transaction();
     let may_finish = in_transaction || finishes_lock(worker, state, &lease, resolution);
-    // A sequence or another replica set may have made the newest number.
+    // The latest insert id may have come from a sequence or another replica set.
     let lacks_id = request.traits.intersects(Traits::LAST_INSERT_ID)
         && !lease.connection.insert_id.is_for(&state.common.insert_id);
     let (replica_set, schema) = match resolution {
@@ -204,7 +204,7 @@ async fn keep_lease(
         }
         _ if in_transaction && request.only_ends => return Ok(Kept::Yes(lease)),
         Resolution::Ready(place) => (place.replica_set.as_str(), &place.schema),
-        // What runs already may come to its end while the primary moves.
+        // Work already in progress may finish while the primary is changing.
         Resolution::Wait {
             replica_set,
             schema,
@@ -222,7 +222,7 @@ async fn keep_lease(
     let same_set = replica_set == lease.place.replica_set.as_str();
     let there = match resolution {
         Resolution::Ready(place) if place.is_same_server(&lease.place) => Some(Rc::clone(place)),
-        // The transaction goes on where it is, in the schema that is meant now.
+        // The transaction continues on its connection, in the schema that this request needs.
         _ if may_finish && same_set => Some(Rc::new(ServerPlace {
             schema: schema.clone(),
             ..(*lease.place).clone()
@@ -241,17 +241,17 @@ async fn keep_lease(
         return Err(RouterError::SeveralReplicaSets { first, second });
     }
     if state.is_bound() {
-        // The connection ends, and what only it held is lost with it.
+        // The connection is closed, and the session state that only it held is lost.
         return Ok(Kept::No);
     }
-    // Nobody else may ask for the warnings of this session.
+    // Reset the connection, so that no other session can read this session's warnings.
     lease.connection.needs_reset |= state.pins.diagnostics;
     worker.pool.put_back(&lease.place.bucket, lease.connection);
     Ok(Kept::No)
 }
 
-/// Whether the session holds a lock of GET_LOCK() at a primary that is about to hand over. That primary waits a moment for the release,
-/// so the statements up to it must not be held.
+/// Whether the session holds a GET_LOCK() lock on a primary that is about to switch over. That primary waits briefly
+/// for the release, so the session's statements must not be held until then.
 fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Resolution) -> bool {
     matches!(
         resolution,
@@ -264,8 +264,8 @@ fn finishes_lock(worker: &Worker, state: &State, lease: &Lease, resolution: &Res
         && !lease.place.is_replaced(&worker.topology.load())
 }
 
-/// Whether the connection has other rights than the session, which keeps it only for warnings that this request does not ask for. Each
-/// refusal there would keep it again.
+/// Whether the connection has outdated privileges and is pinned only for warnings that this request does not read. Each
+/// access error on it would pin it again.
 fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Request) -> bool {
     let login = place.bucket.key.login.as_ref();
     state.pins.diagnostics
@@ -275,7 +275,7 @@ fn is_outdated(state: &State, lease: &Lease, place: &ServerPlace, request: &Requ
         && !lease.connection.has_rights_of(login)
 }
 
-/// Goes on with the same connection at another place on its server.
+/// Switches the held connection to another `Place`, such as another schema, on the same server.
 async fn turn(
     worker: &Worker,
     state: &mut State,
@@ -289,7 +289,7 @@ async fn turn(
     let aligned = align(&mut lease.connection, held).await;
     if let Err(error) = aligned {
         let error = align_failed(&place, &state.user, error);
-        // Then it is where it was, and so is its transaction. After other errors it is not known what was done.
+        // These errors leave the connection and its transaction unchanged. After others, its state is unknown.
         if let RouterError::UnknownDatabase(_) | RouterError::DatabaseDenied { .. } = error {
             keep_if_whole(worker, state, lease.connection, lease.place);
         }
@@ -311,7 +311,7 @@ fn wanted<'a>(state: &'a State, place: &'a ServerPlace) -> WantedState<'a> {
     }
 }
 
-/// What a client is told whose database the server does not let the router use.
+/// The error for the client when the server rejects the database as unknown or denies access to it.
 fn refused_database(place: &ServerPlace, user: &str, code: ErrorCode) -> Option<RouterError> {
     let database = place.schema.as_deref().unwrap_or_default().to_owned();
     match code {
@@ -340,15 +340,15 @@ fn align_failed(place: &ServerPlace, user: &str, error: AlignError) -> RouterErr
     }
 }
 
-/// Who is not there now, and will be.
+/// What is temporarily unavailable when connecting fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Absent {
     Server,
-    /// Its agent is about to tell it of the user, or of other rights.
+    /// The server's agent has not yet created the user's account, or updated its privileges.
     User,
 }
 
-/// What follows where there is no connection now.
+/// Handles a failed connect: falls back to the routers' account, waits for the primary, or skips the replica.
 async fn go_on(
     worker: &Worker,
     state: &mut State,
@@ -375,7 +375,7 @@ async fn go_on(
     Ok(())
 }
 
-/// Takes a connection from the pool and aligns it.
+/// Takes a connection from the pool and sets it to the session's state.
 async fn checkout(
     worker: &Worker,
     state: &State,
@@ -412,7 +412,7 @@ async fn checkout(
         let aligned = pin!(align(&mut connection, wanted(state, place))).await;
         match aligned {
             Ok(()) => return Ok(Ok(connection)),
-            // A connection that went stale in the pool: the next is newer, or new.
+            // The pooled connection was stale. Try the next one, or open a new one.
             Err(AlignError::Replace(error)) => {
                 tracing::debug!(%error, "replacing a stale pooled connection")
             }
@@ -439,7 +439,7 @@ fn connect_failed(
             code: error_code::ACCESS_DENIED | error_code::ACCOUNT_LOCKED,
             ..
         } if has_account => return Ok(Absent::User),
-        // These pass: the server starts, stops, or is crowded for the moment.
+        // These errors are temporary: the server is starting, stopping or out of connections.
         ConnectError::Refused {
             code:
                 error_code::TOO_MANY_CONNECTIONS

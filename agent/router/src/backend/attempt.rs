@@ -25,13 +25,13 @@ use crate::pool::place::ServerPlace;
 use crate::pool::prepared::{Content, InUse};
 use crate::state::{Prepared, State};
 
-/// What became of it.
+/// The outcome of one attempt.
 #[derive(Debug)]
 pub enum Attempt {
     Answered(Summary),
-    /// The server cannot have run it.
+    /// The server certainly did not run the command.
     NotRun(Obstacle),
-    /// It was sent whole, and the answer did not come whole.
+    /// The command was sent completely, but the response was lost or incomplete.
     Lost {
         sent_any: bool,
         boundary: Option<u8>,
@@ -44,9 +44,9 @@ pub enum Attempt {
 pub enum Obstacle {
     /// The connection broke before everything was sent.
     Broken,
-    /// The server takes no writes.
+    /// The server is read-only.
     ReadOnly,
-    /// The server had forgotten a prepared statement.
+    /// The server no longer knows the prepared statement.
     UnknownStatement,
 }
 
@@ -56,7 +56,7 @@ pub struct Exchange<'a, 's> {
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
-    /// Nothing may be sent on a connection that has ended already. Reads are repeated when theirs turns out to be dead, once.
+    /// Check that the connection is alive before sending. A read skips this at first, since it can be retried once.
     pub must_live: bool,
 }
 
@@ -149,14 +149,14 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// What commits before it fails has committed the transaction as well.
+    /// Whether the request may have committed the transaction even if it then fails, as DDL does.
     fn may_commit(&self, request: &Request) -> bool {
         let commits =
             self.state.is_in_transaction() && request.traits.intersects(Traits::IMPLICIT_COMMIT);
         commits || request.traits.intersects(Traits::MAY_COMMIT)
     }
 
-    /// A server that takes no long data for a statement refuses it from then on, also to others.
+    /// Closes the prepared statement: after rejecting its long data, MySQL would keep refusing it, for any session.
     fn close_spoilt(&mut self, request: &Request) {
         let statements = &self.state.statements;
         let statement = request.execution().and_then(|id| statements.get(&id));
@@ -186,8 +186,8 @@ impl Exchange<'_, '_> {
         }
     }
 
-    /// Makes sure that this server may get the statement and knows it, puts its id into the command, and returns the
-    /// long data that go in front.
+    /// Checks that the server may receive the statement and has it prepared, writes the server's statement id into the
+    /// command, and returns the long data packets to send first.
     async fn prepare_prelude(
         &mut self,
         request: &mut Request,
@@ -219,7 +219,7 @@ impl Exchange<'_, '_> {
         Ok(prelude)
     }
 
-    /// The server's word for a statement, which is prepared first where this connection does not know it.
+    /// Returns the server's id for a statement, and prepares it first if this connection does not have it.
     async fn ensure_prepared(
         &mut self,
         id: u32,
@@ -251,15 +251,15 @@ impl Exchange<'_, '_> {
         })
     }
 
-    /// Does another statement of the session, with a cursor that is open, go by this number?
+    /// Whether another statement of the session has an open cursor on the server statement with this number.
     fn is_under_cursor(&self, number: u64, id: u32) -> bool {
-        // Nearly always there is no cursor.
+        // Fast path: there is almost never a cursor.
         !self.state.pins.cursors.is_empty()
             && self.state.under_cursors(Some(id)).any(|it| it == number)
     }
 
-    /// Names what a statement is made of that is prepared now: as it was named before, or, if the session reads texts in
-    /// another way since or the connection is elsewhere, anew.
+    /// Returns the number that identifies the statement's content (SQL, schema and settings). It gets a new number if
+    /// the session's settings or the connection's schema have changed.
     fn name_content(&mut self, id: u32) -> u64 {
         let mut contents = self.worker.pool.contents.borrow_mut();
         let settings = &self.state.common.settings;
@@ -336,7 +336,7 @@ fn replace_ids(wire: &mut [u8], id: u32) -> Result<(), vt_wire::Malformed> {
     Ok(())
 }
 
-/// An execution that relies on types sent before, for a server that never saw them.
+/// Adds the parameter types to an EXECUTE that omits them, for a server that has not received them before.
 fn insert_types(
     wire: &mut Vec<u8>,
     statement: &Prepared,
@@ -372,7 +372,7 @@ mod tests {
     use vt_wire::packet::put_packet;
 
     #[test]
-    fn types_are_added_once() {
+    fn parameter_types_are_inserted_into_an_execute_only_once() {
         let statement = Prepared {
             parameters: 1,
             types: vec![8, 0],
@@ -391,7 +391,7 @@ mod tests {
         insert_types(&mut wire, &statement, Capabilities::NONE).unwrap();
         assert_eq!(wire, with_types);
 
-        // Two values by the command's own count, and types of one.
+        // The command declares two values, but only one type is known.
         let more = [&b"\x17\x01\0\0\0\x08\x01\0\0\0"[..], &[2, 0, 0], b"values"].concat();
         let mut wire = Vec::new();
         put_packet(&mut wire, 0, &more);
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn every_packet_of_long_data_gets_the_id() {
+    fn the_statement_id_is_replaced_in_every_long_data_packet() {
         let mut wire = Vec::new();
         put_packet(&mut wire, 0, b"\x18\x01\0\0\0\0\0ab");
         put_packet(&mut wire, 0, b"\x18\x01\0\0\0\x01\0cd");

@@ -9,13 +9,13 @@ use vt_proto::topology::Endpoint;
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
     pub endpoint: &'a Endpoint,
-    /// It is in the router's cell.
+    /// Whether the replica is in the router's cell.
     pub is_near: bool,
-    /// Statements that this thread of the router has there now, under way or waiting for a connection.
+    /// How many statements this router thread has running on the replica or waiting for a connection to it.
     pub load: usize,
 }
 
-/// The replica for a session that was at `kept` before. Sessions that find several equal ones are spread by their number.
+/// Chooses a replica for a session that last used `kept`. Ties are broken by the session id.
 pub fn choose<'a>(
     candidates: &[Candidate<'a>],
     kept: Option<&Endpoint>,
@@ -38,9 +38,9 @@ pub fn choose<'a>(
 mod tests {
     use super::*;
 
-    /// Name, whether it is near, its load.
+    /// A replica's name, whether it is in the router's cell, and its load.
     type Given = (&'static str, bool, usize);
-    /// Who is fit, whom the session kept, its number, and who answers.
+    /// The usable replicas, the session's previous replica, the session id, and the expected choice.
     type Case = (
         &'static [Given],
         Option<&'static str>,
@@ -50,15 +50,15 @@ mod tests {
 
     const CASES: &[Case] = &[
         (&[], Some("a"), 7, None),
-        // The own cell, though busier.
+        // A replica in the router's cell wins even if it is busier.
         (&[("a", false, 0), ("b", true, 9)], None, 0, Some("b")),
         (&[("a", true, 3), ("b", true, 2)], None, 0, Some("b")),
-        // Equal ones in turn.
+        // Ties are broken by the session id.
         (&[("a", true, 1), ("b", true, 1)], None, 5, Some("b")),
-        // The session stays, but not with one that is not fit.
+        // The session keeps its replica, unless that is no longer usable.
         (&[("a", true, 0), ("b", true, 9)], Some("b"), 0, Some("b")),
         (&[("a", true, 5)], Some("b"), 0, Some("a")),
-        // Far away only while nobody is near.
+        // The session keeps a replica in another cell only while its own cell has none.
         (&[("a", false, 0), ("b", false, 9)], Some("b"), 0, Some("b")),
         (&[("a", true, 9), ("b", false, 0)], Some("b"), 0, Some("a")),
     ];
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_cell_comes_first_and_then_who_has_least_to_do() {
+    fn replicas_are_chosen_by_cell_and_then_by_load() {
         for (given, kept, session, expected) in CASES {
             let endpoints: Vec<_> = given.iter().map(|(name, ..)| endpoint(name)).collect();
             let candidates: Vec<_> = endpoints

@@ -8,18 +8,18 @@ use super::{Failure, Target, Worker, internal};
 use crate::error::RouterError;
 use crate::state::State;
 
-/// As `max_error_count` of a server: more are counted and not kept.
+/// Like MySQL's `max_error_count`: further conditions are counted but not stored.
 const CONDITIONS_MAX: usize = 1_024;
 
-/// Level, code and message.
+/// One row of SHOW WARNINGS: level, code and message.
 pub type Condition = Vec<Option<Vec<u8>>>;
 
 #[derive(Debug, Default)]
 pub struct Diagnostics {
-    /// None: it read rows, or failed.
+    /// `None` if the statement returned rows or failed.
     pub affected_rows: Option<u64>,
     pub found_rows: Option<u64>,
-    /// Fewer than `found_rows` after an OFFSET or `SQL_CALC_FOUND_ROWS`.
+    /// The rows sent to the client: fewer than `found_rows` after an OFFSET or `SQL_CALC_FOUND_ROWS`.
     pub sent_rows: u64,
     pub warnings: u16,
     pub is_error: bool,
@@ -33,7 +33,7 @@ impl Diagnostics {
         diagnostics
     }
 
-    /// A condition of the router's own.
+    /// Adds a warning or error that the router itself raised.
     pub fn add(&mut self, level: &str, error: &RouterError) {
         let row = [
             level.to_owned(),
@@ -61,7 +61,7 @@ impl Diagnostics {
     }
 }
 
-/// The warnings of the part that has just run there.
+/// Reads the warnings of the statement that has just run on `target`.
 pub async fn conditions(
     worker: &Worker,
     state: &mut State,

@@ -10,10 +10,10 @@ use vt_wire::{Capabilities, PayloadReader};
 use crate::catalog::Names;
 use crate::net::socket::Channel;
 
-/// Every definition begins so. The schema follows, behind one byte of length.
+/// The prefix of every column definition. A length byte and the schema name follow it.
 pub const CATALOG: &[u8] = b"\x03def";
 
-/// How far the definitions of an answer have come.
+/// Tracks how many column definitions of a response are still to come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Head {
     Count,
@@ -24,13 +24,13 @@ impl Head {
     pub fn of(answer: Answer) -> Self {
         match answer {
             Answer::Results => Self::Count,
-            // It has no rows.
+            // A PREPARE response has only definitions and no rows.
             Answer::Prepare => Self::Left(u64::MAX),
             _ => Self::Left(0),
         }
     }
 
-    /// Changes the first `ready` bytes of the input in place. Returns how many they are then.
+    /// Renames schemas in the first `ready` bytes of the input, in place. Returns their new length.
     pub fn rename(
         &mut self,
         server: &mut Channel,
@@ -81,9 +81,9 @@ impl Head {
     }
 }
 
-/// A definition without a database gets the names and flags of the same column in one shard. Its type stays, for the rows have it.
+/// Gives a column definition without a schema the names and flags of `origin`. The type stays, as rows use it.
 fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
-    /// Where they stand behind the names.
+    /// The offset of the flags in the fixed-length part after the names.
     const FLAGS: std::ops::Range<usize> = 8..10;
     /// The one flag that changes what a binary value means.
     const UNSIGNED: u8 = 32;
@@ -100,7 +100,7 @@ fn with_origin(own: &[u8], origin: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Catalogue, schema, table, its own name, column, its own name; and the numbers behind them.
+/// Splits a column definition into catalog, schema, table, org_table, name, org_name and the fixed-length rest.
 fn fields(definition: &[u8]) -> Option<([&[u8]; 6], &[u8])> {
     let mut reader = PayloadReader::new(definition);
     let mut names = [&[][..]; 6];

@@ -15,16 +15,16 @@ use crate::observe::metrics::Metrics;
 /// How long a statement may wait, unless configured: longer than any failover that goes well,
 /// shorter than the time-outs of most applications.
 pub const HOLD_TIME_DEFAULT: Duration = Duration::from_secs(10);
-/// How many may wait: each is a session that waits anyway, so memory is bounded by their bytes.
+/// The default limit on held statements. Their sessions exist anyway, so the byte limit is what bounds memory.
 pub const HELD_STATEMENTS_DEFAULT: usize = 10_000;
-/// How many bytes may wait.
+/// The default limit on the total size of held statements.
 pub const HELD_BYTES_DEFAULT: usize = 64 << 20;
 
-/// Between two writes to a primary that hands over soon: slow enough for its successor to catch up, and writers that ask for
-/// the longest gap between two writes see less than the handing over itself takes.
+/// The interval between writes to a primary that will soon switch over. It lets the successor catch up, and is shorter
+/// than the pause that the switchover itself causes.
 const PACE: Duration = Duration::from_millis(4);
 
-/// Bounds of waiting.
+/// Limits on held statements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HoldLimits {
     pub time: Duration,
@@ -42,13 +42,13 @@ impl Default for HoldLimits {
     }
 }
 
-/// Counts what waits, over all threads of the router.
+/// Counts the held statements of all the router's threads.
 #[derive(Debug)]
 pub struct Hold {
     limits: HoldLimits,
     statements: AtomicUsize,
     bytes: AtomicUsize,
-    /// When the next slowed write may pass. The one who waits for it keeps the lock, the others wait in their order.
+    /// When the next throttled write may run. The first waiter holds the lock, and the others queue in order.
     next: Mutex<Instant>,
     metrics: Metrics,
 }
@@ -65,7 +65,7 @@ impl Hold {
         })
     }
 
-    /// Takes a place for a statement of `length` bytes; dropping the place gives it back.
+    /// Reserves room to hold a statement of `length` bytes. Dropping the result releases it.
     pub fn enter(
         self: &Arc<Self>,
         replica_set: &str,
@@ -88,7 +88,7 @@ impl Hold {
         Ok(place)
     }
 
-    /// Waits until it is this statement's turn among all slowed ones of the router. One who stops waiting takes no turn.
+    /// Waits for this statement's turn among the router's throttled writes. A cancelled wait uses no turn.
     pub async fn turn(&self) {
         let mut next = self.next.lock().await;
         sleep_until(*next).await;
@@ -96,7 +96,7 @@ impl Hold {
     }
 }
 
-/// The right of one statement to wait.
+/// A permit for one statement to be held.
 #[derive(Debug)]
 pub struct HoldPlace {
     hold: Arc<Hold>,
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn count_and_bytes_are_bounded_and_given_back() {
+    async fn held_count_and_bytes_are_limited_and_released_on_drop() {
         let limits = HoldLimits {
             statements: 2,
             bytes: 100,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slowed_statements_pass_one_by_one_in_their_order() {
+    async fn throttled_statements_run_one_by_one_in_arrival_order() {
         let hold = Hold::new(HoldLimits::default(), Metrics::default());
         let started = Instant::now();
         let passed = std::cell::RefCell::new(Vec::new());

@@ -16,11 +16,11 @@ use crate::state::State;
 
 const COM_QUERY: u8 = 3;
 
-/// A COM_QUERY of which nothing is known.
+/// Builds a COM_QUERY request without analysing the SQL.
 pub fn plain_request(sql: &[u8], state: &State) -> Request {
     let mut payload = vec![COM_QUERY];
     if state.has_capability(Capabilities::QUERY_ATTRIBUTES) {
-        // No attributes, in one set.
+        // Zero query attributes, in one parameter set.
         payload.extend([0, 1]);
     }
     payload.extend_from_slice(sql);
@@ -29,7 +29,7 @@ pub fn plain_request(sql: &[u8], state: &State) -> Request {
     Request::new(wire, Answer::Results)
 }
 
-/// A COM_QUERY as the session's client would send it.
+/// Builds a COM_QUERY request, analysed as if the session's client had sent it.
 pub fn request(sql: &[u8], state: &State) -> Result<Request, RouterError> {
     let mut request = plain_request(sql, state);
     request.describe(analyse(sql, &state.common.lex)?);
@@ -46,7 +46,7 @@ pub async fn run_here(
     run_at(worker, state, sql, here).await.map_err(error_of)
 }
 
-/// Of a statement whose answer does not go to the client.
+/// Converts the failure of an internal statement, whose response does not go to the client, to an error.
 pub fn error_of(failure: Failure) -> RouterError {
     match failure {
         Failure::Answer(error) | Failure::AnswerAfterPart(error, _) => error,
@@ -68,7 +68,7 @@ pub async fn run_at(
     run(worker, state, &mut request).await
 }
 
-/// A server's error is a failure here.
+/// Runs the request and returns the response packets. An error from the server becomes a `Failure`.
 pub async fn run(
     worker: &Worker,
     state: &mut State,
@@ -100,9 +100,9 @@ pub fn without_error((summary, answer): (Summary, Vec<u8>)) -> Result<(Summary, 
     }
 }
 
-/// The error that ends an answer.
+/// Parses the error packet at the end of a response.
 pub fn server_error(answer: &[u8], code: ErrorCode) -> RouterError {
-    // Column definitions and rows may stand before it.
+    // Column definitions and rows may precede the error packet.
     let (_, payload) = packets(answer).last().unwrap_or_default();
     match ErrPacket::parse(payload) {
         Ok(error) => error.into(),

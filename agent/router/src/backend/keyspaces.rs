@@ -6,7 +6,7 @@ use crate::catalog::StatementCatalog;
 use crate::state::{Database, State};
 
 impl Worker {
-    /// The keyspaces of a statement that names these, if one of them is sharded or it `is_planned` in any case.
+    /// The catalog for a statement that uses the `named` keyspaces, if one is sharded or `is_planned` is set.
     #[must_use]
     pub fn catalog_for(
         &self,
@@ -14,7 +14,7 @@ impl Worker {
         named: &[String],
         is_planned: bool,
     ) -> Option<StatementCatalog> {
-        // Nearly every statement: the session stays where it was, and that is one schema.
+        // The common case: the statement names no keyspace, and the session is still on an unsharded one.
         if named.is_empty()
             && !is_planned
             && let Some(place) = &state.place
@@ -30,7 +30,7 @@ impl Worker {
                 keyspace, range, ..
             }) => {
                 let chosen = route::shards(&snapshot, keyspace, range).unwrap_or_default();
-                // One shard takes any other text as it comes.
+                // If the session has selected one shard, statements that do not name its keyspace are sent unchanged.
                 if chosen.len() > 1
                     || !chosen.is_empty() && named.contains(keyspace) && !range.is_full()
                 {

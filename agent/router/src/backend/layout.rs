@@ -47,7 +47,7 @@ pub fn replan_for(
     Some(RouterError::RoutingChanged(keyspace.name.to_string()))
 }
 
-/// Refuses a request that was made for a keyspace's earlier layout. It names no shard, so it would run in the first one.
+/// Refuses an unplanned request from before a keyspace switched shards: it would run on the first shard only.
 pub fn check_request(
     state: &State,
     request: &Request,
@@ -74,7 +74,7 @@ pub fn check_request(
     }
 }
 
-/// It may also find the name in a string or in a longer name.
+/// Whether `text` contains the keyspace's name, even inside a string or a longer name.
 #[must_use]
 pub fn mentions(text: &[u8], keyspace: &KeyspaceRoute) -> bool {
     let name = keyspace.name.as_str().as_bytes();

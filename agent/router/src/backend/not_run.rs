@@ -8,13 +8,13 @@ use vt_wire::response::ErrPacket;
 /// Errors after which a statement may be sent again elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotRun {
-    /// The server takes no writes: it is not the primary any more, or not yet.
+    /// The server is read-only: it is no longer the primary, or not yet.
     ReadOnly,
     /// The server does not know the prepared statement.
     UnknownStatement,
 }
 
-/// Why the statement that was answered by `error` may be sent again, if it may.
+/// If `error` shows that the statement did not run and may be resent, returns the reason.
 #[must_use]
 pub fn not_run(error: &ErrPacket<'_>, is_primary: bool, executes: bool) -> Option<NotRun> {
     match error.code {
@@ -26,8 +26,8 @@ pub fn not_run(error: &ErrPacket<'_>, is_primary: bool, executes: bool) -> Optio
     }
 }
 
-/// A commit failed where it was written to the binary log or after that: replicas may have it, and so may the server when it starts
-/// again. With `binlog_error_action=ABORT_SERVER` it ends itself after the first of them.
+/// Whether a commit failed during or after the binary log write, so that replicas or the restarted server may have it.
+/// With `binlog_error_action=ABORT_SERVER`, the server exits after the first of these errors.
 #[must_use]
 pub fn leaves_outcome_open(code: ErrorCode) -> bool {
     matches!(
@@ -36,8 +36,8 @@ pub fn leaves_outcome_open(code: ErrorCode) -> bool {
     )
 }
 
-/// Does the error name the server's entry for commands, whatever its language? It also comes out of procedures, which have run up to
-/// there: then it names EXECUTE or DEALLOCATE PREPARE, and a statement that may be called like the entry.
+/// Whether the message, in any language, names MySQL's handler for COM_STMT commands. The same error from a partly run
+/// procedure names EXECUTE or DEALLOCATE PREPARE, and a statement that could have the handler's name.
 fn is_of_command(message: &[u8]) -> bool {
     let is_of_text = contains(message, b"EXECUTE") || contains(message, b"DEALLOCATE");
     contains(message, b"mysql_stmt_precheck") && !is_of_text
@@ -47,7 +47,7 @@ fn contains(message: &[u8], part: &[u8]) -> bool {
     message.windows(part.len()).any(|it| it == part)
 }
 
-/// Error 1290 has many reasons; its message names the option, whatever its language.
+/// Whether the error means the server takes no writes. Error 1290 has many causes, but always names the option.
 #[must_use]
 pub fn refuses_writes(code: ErrorCode, message: &[u8]) -> bool {
     match code {
@@ -59,7 +59,7 @@ pub fn refuses_writes(code: ErrorCode, message: &[u8]) -> bool {
     }
 }
 
-/// Error 1227 names the privilege that a foreign DEFINER needs, which MySQL 8.2 renamed.
+/// Whether this is error 1227 about the privilege to set another user as DEFINER, which MySQL 8.2 renamed.
 #[must_use]
 pub fn refuses_definer(error: &ErrPacket<'_>) -> bool {
     error.code == 1227
@@ -73,7 +73,7 @@ mod tests {
     const UNKNOWN: Option<NotRun> = Some(NotRun::UnknownStatement);
     const READ_ONLY: Option<NotRun> = Some(NotRun::ReadOnly);
 
-    /// Number and message of an error, whether a primary says it, and what follows for an execution.
+    /// The error code and message, whether it comes from a primary, and the expected result for an EXECUTE.
     const CASES: [(ErrorCode, &str, bool, Option<NotRun>); 10] = [
         (
             1290,
@@ -113,7 +113,7 @@ mod tests {
             false,
             UNKNOWN,
         ),
-        // Out of a procedure, whatever it calls its statements.
+        // Errors from inside a procedure never count, whatever its prepared statements are named.
         (
             1243,
             "Unknown prepared statement handler (s) given to EXECUTE",
@@ -129,7 +129,7 @@ mod tests {
     ];
 
     #[test]
-    fn errors_that_say_the_statement_did_not_run() {
+    fn errors_that_show_a_statement_did_not_run_are_recognized() {
         for (code, message, is_primary, expected) in CASES {
             let error = ErrPacket {
                 code,
@@ -137,7 +137,7 @@ mod tests {
                 message: message.as_bytes(),
             };
             assert_eq!(not_run(&error, is_primary, true), expected, "{error:?}");
-            // Nothing else than an execution can be forgotten.
+            // `UnknownStatement` applies only when a prepared statement is executed.
             let other = expected.filter(|reason| *reason != NotRun::UnknownStatement);
             assert_eq!(not_run(&error, is_primary, false), other, "{error:?}");
         }

@@ -36,7 +36,7 @@ impl<'a> OwnAccount<'a> {
         Self { worker, process }
     }
 
-    /// A session without a user logs in with the router's account.
+    /// A session without a user, which logs in with the routers' own account.
     #[must_use]
     pub fn session(self) -> State {
         let mut state = State::beside(self.process.id.into(), self.process);
@@ -55,7 +55,7 @@ impl<'a> OwnAccount<'a> {
         Ok(state)
     }
 
-    /// For a query of `information_schema`.
+    /// Runs a query on `information_schema` and returns its rows.
     pub async fn catalog_rows(self, part: &Part) -> Result<Vec<Row>, Failure> {
         rows_of(&self.run(self.session(), part).await?.1)
     }
@@ -68,7 +68,7 @@ impl<'a> OwnAccount<'a> {
         Ok(self.run(self.session_in(keyspace)?, part).await?.0)
     }
 
-    /// A server's error is a failure.
+    /// Runs the part in this session. An error from the server becomes a `Failure`.
     async fn run(self, mut state: State, part: &Part) -> Result<(Summary, Vec<u8>), Failure> {
         let replica_set = self.worker.catalog.set(part.set);
         let target = Target {
@@ -79,7 +79,7 @@ impl<'a> OwnAccount<'a> {
         state.common.settings =
             Rc::new([(b"information_schema_stats_expiry".to_vec(), b"0".to_vec())].into());
         let mut request = request(&part.text.bytes, &state)?;
-        // Nothing stays on the connection that the next statement would have to remove.
+        // The statement leaves no session state on the connection, so the next one needs no reset.
         (request.traits, request.keeps_insert_id) = (Traits::NONE, true);
         request.target = Some(target);
         run_once(self.worker.side(), &mut state, &mut request).await
@@ -91,7 +91,7 @@ pub fn rows_of(answer: &[u8]) -> Result<Vec<Row>, Failure> {
     Ok(result.map_err(RouterError::from)?.rows)
 }
 
-/// None: the server says that there is no such table.
+/// Turns an "unknown table" or "unknown database" error into `None`.
 pub fn if_table_exists<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
     /// MySQL's ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
     const MISSING: [u16; 2] = [1049, 1146];
@@ -101,7 +101,7 @@ pub fn if_table_exists<T>(result: Result<T, Failure>) -> Result<Option<T>, Failu
     }
 }
 
-/// A field that holds a whole number.
+/// Parses a result field as an unsigned integer.
 pub fn number(field: Option<&Option<Vec<u8>>>) -> Option<u64> {
     std::str::from_utf8(field?.as_deref()?).ok()?.parse().ok()
 }

@@ -19,7 +19,7 @@ use crate::pool::connection::{ConnectError, OwnAnswer};
 use crate::pool::kill::Running;
 
 impl Exchange<'_, '_> {
-    /// Lets the server prepare what it shall know by `number`; returns its own word for it.
+    /// Prepares the statement on the server and records it under `number`. Returns the server's statement id.
     pub(super) async fn prepare_anew(
         &mut self,
         number: u64,
@@ -38,7 +38,7 @@ impl Exchange<'_, '_> {
         }
         let error = match ErrPacket::parse(answer.wire.get(HEADER_LENGTH..).unwrap_or_default()) {
             Ok(error) => {
-                // A deadlock does.
+                // The error may have ended the transaction, as a deadlock does.
                 self.state.may_have_ended = true;
                 error.into()
             }
@@ -50,7 +50,7 @@ impl Exchange<'_, '_> {
         }))
     }
 
-    /// Waits for as long as for a statement. Returns whether that was too long.
+    /// Sends the PREPARE, with a statement's time limit. Returns the response, and whether the limit was exceeded.
     async fn exchange_preparation(
         &mut self,
         wire: &[u8],
@@ -91,7 +91,7 @@ impl Exchange<'_, '_> {
     }
 }
 
-/// The client is gone, or is to go.
+/// The outcome when the client has disconnected or its session is being killed.
 fn abandoned() -> Attempt {
     Attempt::Client(io::ErrorKind::ConnectionReset.into())
 }

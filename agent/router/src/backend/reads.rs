@@ -20,21 +20,21 @@ use crate::pool::connection::Connection;
 use crate::pool::place::ServerPlace;
 use crate::state::{Lease, Role, State, Visibility, Written};
 
-/// How long a session's own writes are awaited on a replica, unless configured: replicas of a healthy cluster need a few
-/// milliseconds, and an application that waits longer gains nothing over asking the primary.
+/// The default time that a read waits for a replica to apply the session's writes. Healthy replicas need a few
+/// milliseconds, and waiting longer gains nothing over reading from the primary.
 pub const READ_WAIT_DEFAULT: Duration = Duration::from_millis(200);
-/// For the way there and back, on top of what the server waits.
+/// Allowance for the network round trip, on top of the server's wait.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
-/// What a replica was seen to have it keeps, unless its data are replaced: that takes longer than this.
+/// How long a replica's applied position is cached. Only replacing its data could undo it, which takes longer.
 const APPLIED_TIME: Duration = Duration::from_secs(1);
 
-/// The tablets that shall run this statement of a session whose database names `declared`.
+/// The tablet role that should run this statement, if the session's database name specifies `declared`.
 pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bool) -> Role {
     match declared {
         Role::Primary | Role::Rdonly => declared,
         Role::Replica | Role::Split if at_primary => Role::Primary,
         Role::Replica => Role::Replica,
-        // What it asks about is known where the statement before it ran.
+        // A statement about the previous statement must run on the same server.
         Role::Split
             if meant(state, request)
                 .1
@@ -54,7 +54,7 @@ pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bo
     }
 }
 
-/// Whether the statement only reads, and its traits. It is prepared where it would run.
+/// Whether the statement is read-only, and its traits. A PREPARE uses those of the statement that it prepares.
 fn meant(state: &State, request: &Request) -> (bool, Traits) {
     match request.prepared {
         Some(PreparedUse::Prepare(id)) => state
@@ -65,7 +65,7 @@ fn meant(state: &State, request: &Request) -> (bool, Traits) {
     }
 }
 
-/// Nothing may depend on the connection, on a transaction or on statements before it.
+/// Whether a replica may run the statement: it must not depend on the connection, a transaction or earlier ones.
 fn may_leave_primary(state: &State, request: &Request) -> bool {
     let (is_read_only, traits) = meant(state, request);
     is_read_only
@@ -81,7 +81,7 @@ fn may_leave_primary(state: &State, request: &Request) -> bool {
         && !state.is_bound()
 }
 
-/// What a replica has to have applied before the statement is run there; `None`: it sees nothing of it, or nothing was written.
+/// The session's writes that a replica must apply first. `None` if there are none, or the statement cannot see them.
 #[must_use]
 pub fn awaited(state: &State, request: &Request, place: &ServerPlace) -> Option<Written> {
     if place.kind != Some(TabletKind::Replica) {
@@ -101,14 +101,14 @@ pub fn awaited(state: &State, request: &Request, place: &ServerPlace) -> Option<
     written.filter(|_| sees && !state.is_in_transaction())
 }
 
-/// Whether the primary answers in the place of a replica that is behind. What does more than read may do it there, or lead the
-/// transaction there: nobody has asked for that.
+/// Whether the primary may answer instead of a lagging replica. Only plain reads qualify: anything else could write or
+/// open a transaction on the primary, which the client did not ask for.
 #[must_use]
 pub fn may_go_to_primary(state: &State, request: &Request) -> bool {
     request.is_read_only && state.is_autocommit() && !state.is_bound()
 }
 
-/// Whether the replica at the end of `lease` has what the session wrote; waits for it, but no longer than configured. An error:
+/// Whether the replica of `lease` has applied the session's writes, waiting up to the configured time. After an error,
 /// the connection cannot be used any more.
 pub async fn has_own_writes(
     worker: &Worker,
@@ -121,7 +121,7 @@ pub async fn has_own_writes(
     };
     let endpoint = lease.place.endpoint();
     let wait = state.common.variables.read_wait(&worker.reads);
-    // To ask would make the server forget what the statement wants to know of the one before, which has waited already.
+    // The check would clear the previous statement's diagnostics, which this one reads. That one has already waited.
     let goes_on = meant(state, request).1.intersects(Traits::ASKS_BACK)
         && state.is_counted_by(&lease.connection);
     if wait.is_zero() || goes_on || worker.applied.has(endpoint, written) {
@@ -160,7 +160,7 @@ async fn ask(connection: &mut Connection, written: &Written, wait: Duration) -> 
     Ok(matches!(value, Some(Some(value)) if value == b"0"))
 }
 
-/// Up to where each replica was seen to have applied what one server wrote: what is before it need not be asked for again.
+/// Caches, for each replica, the last GTID of one source that it has applied, so earlier ones need no check.
 #[derive(Debug, Default)]
 pub struct Applied {
     catalog: RefCell<BTreeMap<Endpoint, StatementCatalog>>,
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_replica_has_it_is_not_asked_for_again() {
+    fn a_gtid_known_to_be_applied_on_a_replica_is_not_checked_again() {
         let applied = Applied::default();
         let endpoint = |port| Endpoint {
             host: "db".to_owned(),

@@ -29,80 +29,80 @@ use crate::pool::kill::Running;
 use crate::pool::place::ServerPlace;
 use crate::state::{Role, State};
 
-/// How long a server that was replaced may still finish an answer that has begun.
+/// How long a replaced server may take to finish a response that it has begun.
 const REPLACED_GRACE: Duration = Duration::from_secs(2);
-/// How long one may still begin: what it had done before is on its way, and what it does now counts no more.
+/// How long a replaced server may take to begin a response. That only covers a response already in transit.
 const REPLACED_BEGIN_GRACE: Duration = Duration::from_millis(200);
-/// How long a replica counts as present that does not replicate: with each new primary all of them stop for a moment, and answer reads meanwhile.
+/// How long a replica that is not replicating is still used. All stop briefly for a new primary, but serve reads.
 const REPLICA_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a statement that was interrupted may take to end, where its session is to end with it.
+/// How long to wait for an interrupted statement to end when its session is being killed.
 const ENDING_GRACE: Duration = Duration::from_secs(1);
 
 const DEFINER_ADVICE: &[u8] =
     b"; vitrail: leave DEFINER out, or load a dump with: vtctl keyspace import NAME FILE";
 
-/// How an answer ended.
+/// How the forwarding of a response ended.
 #[derive(Debug)]
 pub enum Relayed {
-    /// All of it went to the client.
+    /// The complete response went to the client.
     Whole {
         summary: Summary,
         prepared: Option<vt_wire::prepared::PrepareOk>,
     },
-    /// The server refused by an error that says the statement did not run; nothing went to the client.
+    /// The server's error shows that the statement did not run. Nothing went to the client.
     NotRun(NotRun),
-    /// A workflow has moved its tables, so it has to be planned again; nothing went to the client.
+    /// A workflow has moved the statement's tables, so it must be planned again. Nothing went to the client.
     Switched(Box<RouterError>),
-    /// The server went away. `boundary`: part of the answer went out and ends at a packet's end.
+    /// The server connection was lost. `boundary` is set if the part already sent ends with a complete packet.
     Lost {
         sent_any: bool,
         boundary: Option<u8>,
     },
-    /// The client went away before the answer was there, or does not read it and is to go.
+    /// The client disconnected before the response ended, or does not read it and is being disconnected.
     Abandoned,
-    /// The server broke the protocol.
+    /// The server violated the protocol.
     Protocol {
         reason: &'static str,
         sent_any: bool,
     },
     Client(io::Error),
-    /// Nobody can keep so much of it.
+    /// The response is too long to buffer.
     TooLong,
 }
 
-/// Passes one answer on.
+/// Forwards one response.
 pub struct Relay<'a, 's> {
     pub worker: &'a Worker,
     pub place: &'a ServerPlace,
     pub connection: &'a mut Connection,
     pub sink: &'a mut Sink<'s>,
     pub state: &'a mut State,
-    /// The id that the client shall know a statement by that is being prepared.
+    /// For a PREPARE, the statement id to give the client.
     pub statement_id: Option<u32>,
-    /// A prepared statement runs, which the server may have forgotten.
+    /// Whether a prepared statement is executed, which the server may no longer know.
     pub executes: bool,
-    /// The client asked for a file of its own to be read.
+    /// Whether the client sent LOAD DATA LOCAL.
     pub uploads: bool,
-    /// Some of what it does may be committed before it fails.
+    /// Whether the statement may commit some work before it fails.
     pub may_commit: bool,
-    /// When the statement has taken too long.
+    /// When the statement's time limit expires.
     pub deadline: Option<Instant>,
-    /// It was ended for that.
+    /// Whether the statement was killed for exceeding `deadline`.
     pub is_late: bool,
-    /// Names in errors that the client knows otherwise.
+    /// The schema names to translate for the client in error messages.
     pub names: Option<&'a Names>,
-    /// Of the columns that are still to come.
+    /// The original definitions of the columns that have not been forwarded yet.
     pub origins: &'a [Vec<u8>],
     pub(super) head: Head,
 }
 
-/// Why the wait for more of an answer is over.
+/// Why the wait for more of a response ended.
 enum Woken {
     More,
-    /// The server went away, or is replaced and does not come to an end.
+    /// The connection was lost, or the server was replaced and did not finish in time.
     Lost,
-    /// The statement was told to end.
+    /// The statement was killed.
     Interrupted,
     TooLong,
     ClientGone,
@@ -120,26 +120,26 @@ impl Woken {
 enum Stop {
     Done,
     More,
-    /// A result is over and others follow, which matters to this client.
+    /// A result has ended and more follow, and this client needs that boundary marked.
     MoreResults,
-    /// The server waits for a file of the client.
+    /// The server is waiting for the client's LOAD DATA LOCAL file.
     Upload,
-    /// It failed in the middle of a commit, or after one, which is as if it had gone away.
+    /// The server failed during or after a commit, which is treated like a lost connection.
     Lost,
     NotRun(NotRun),
     Switched(RouterError),
 }
 
-/// What becomes of an error of the server.
+/// What to do with an error from the server.
 enum Judgement {
     Pass,
-    /// The client gets this instead.
+    /// Send the client this payload instead.
     Replace(Vec<u8>),
-    /// The client gets nothing of it.
+    /// Do not send the error to the client.
     Stop(Stop),
 }
 
-/// What one pass over the input found.
+/// The result of one scan of the buffered input.
 struct Pass {
     /// Bytes that may go to the client.
     ready: usize,
@@ -147,7 +147,7 @@ struct Pass {
 }
 
 impl Relay<'_, '_> {
-    /// Passes the answer to one command on.
+    /// Forwards the response to one command.
     pub async fn run(mut self, answer: Answer) -> Relayed {
         let mut scanner = ResponseScanner::new(answer, self.connection.capabilities);
         let mut sent_any = false;
@@ -214,7 +214,7 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// Sends the first bytes of the input to the client.
+    /// Sends the first `ready` bytes of the input to the client.
     async fn send_on(&mut self, mut ready: usize) -> Result<(), Relayed> {
         let server = &mut self.connection.channel;
         if let Some(names) = self.names {
@@ -233,9 +233,9 @@ impl Relay<'_, '_> {
                 Ok(result) => result.map_err(Relayed::Client),
                 Err(TooLong) => Err(Relayed::TooLong),
             },
-            // A client that does not read would keep it for ever.
+            // Without this, a client that does not read could keep a killed session alive forever.
             () = self.state.process.ended() => Err(Relayed::Abandoned),
-            // Made only where it is waited for.
+            // The `async` block creates the timer only if the write has to wait.
             () = async { sleep(limit).await } => {
                 tracing::info!(
                     user = %self.state.user,
@@ -248,7 +248,7 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// Understands as much of the input as is there.
+    /// Scans all input that has arrived so far.
     fn pass(
         &mut self,
         scanner: &mut ResponseScanner,
@@ -314,7 +314,7 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// What to do with an error of the server; `is_all`: nothing of the answer was before it.
+    /// Decides what to do with a server's error. `is_all`: the error is the first packet of the response.
     fn judge(&self, error: &ErrPacket<'_>, is_all: bool) -> Judgement {
         let is_open = leaves_outcome_open(error.code)
             || (self.may_commit
@@ -351,7 +351,7 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// The error with the keyspace's name in place of its shard's schema, or with what to do about a definer.
+    /// The error with the shard's schema replaced by the keyspace name, or with advice about DEFINER appended.
     fn renamed(&self, error: &ErrPacket<'_>) -> Option<Vec<u8>> {
         let message = match refuses_definer(error) {
             true => [error.message, DEFINER_ADVICE].concat(),
@@ -366,18 +366,18 @@ impl Relay<'_, '_> {
         Some(payload)
     }
 
-    /// A primary takes writes; and where reads alone were sent to a replica, one that writes after all goes there.
+    /// Whether a read-only error should cause a retry: on a primary, or on a replica chosen by read/write splitting.
     fn must_write(&self) -> bool {
         self.place.is_primary() || self.state.role() == Role::Split
     }
 
-    /// In place of an error that says that a commit failed, or that may follow one.
+    /// The "outcome unknown" payload, which replaces an error that occurred during a commit or possibly after one.
     fn outcome_unknown(&self) -> Vec<u8> {
         let replica_set = self.place.replica_set.to_string();
         RouterError::OutcomeUnknown { replica_set }.payload()
     }
 
-    /// A server that asks without having been asked for it gets nothing.
+    /// Rejects a server's request for a local file unless the client sent LOAD DATA LOCAL and allows it.
     fn check_upload(&self) -> Result<(), Malformed> {
         let is_able = self.state.has_capability(Capabilities::LOCAL_FILES);
         match self.uploads && is_able {
@@ -386,8 +386,8 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// Passes the client's file on to the server; returns the sequence id of what follows. A server that goes away meanwhile
-    /// is no reason to stop in the middle: the client reads nothing before all is sent.
+    /// Forwards the client's file to the server, and returns the next sequence id. It keeps reading even if the server
+    /// connection is lost, because the client reads nothing until it has sent the whole file.
     async fn upload(&mut self, sequence: u8) -> Result<u8, Relayed> {
         let Sink::Client(client) = &mut *self.sink else {
             return Err(Relayed::Abandoned);
@@ -432,7 +432,7 @@ impl Relay<'_, '_> {
         }
     }
 
-    /// Puts another payload into the packet at `start`; returns the offset behind it.
+    /// Replaces the payload of the packet at `start`. Returns the offset after the new packet.
     fn replace_packet(&mut self, start: usize, length: usize, payload: &[u8]) -> usize {
         let sequence = self.connection.channel.input()[start + HEADER_LENGTH - 1];
         let mut packet = Vec::with_capacity(payload.len() + HEADER_LENGTH);
@@ -441,9 +441,9 @@ impl Relay<'_, '_> {
         start + packet.len()
     }
 
-    /// Reads more of the answer, unless the server is replaced and does not come to an end, or nobody wants the answer any more.
+    /// Reads more of the response, unless a replaced server takes too long or the response is no longer wanted.
     async fn fill(&mut self, sent_any: bool) -> Woken {
-        // Nearly every answer comes before anything else happens, and needs no subscription to routing and no timer.
+        // Fast path: nearly every response arrives before any other event, and needs no routing subscription or timer.
         if self.deadline.is_none() && self.connection.killing.is_none() {
             let (process, topology) = (&self.state.process, &self.worker.topology);
             let has_news =
@@ -476,7 +476,7 @@ impl Relay<'_, '_> {
     }
 }
 
-/// Returns at that time; never, if there is none.
+/// Sleeps until `deadline`, or forever if it is `None`.
 pub async fn until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,
@@ -484,14 +484,14 @@ pub async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// Returns when the session is to end and its statement, which was told so, does not: one that waits for acknowledgements of
-/// what it has written cannot be interrupted.
+/// Returns if the session was killed and its statement has not ended after a grace period. A statement that waits for
+/// semi-sync acknowledgements cannot be interrupted.
 pub async fn ended(process: &Process) {
     process.ended().await;
     sleep(ENDING_GRACE).await;
 }
 
-/// Returns when the server at `place` has been replaced and its time after that is over. One that has its place again meanwhile was not.
+/// Returns once the server at `place` has been replaced for `grace`. If it regains its role, the wait restarts.
 async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     let grace = match place.is_primary() {
         true => grace,
@@ -507,7 +507,7 @@ async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
     }
 }
 
-/// Returns when the server at `place` is replaced, or is not. With nobody left to tell of changes, what is known stays.
+/// Waits until the server's replaced status equals `replaced`. Waits forever if topology updates have stopped.
 async fn becomes(
     replaced: bool,
     worker: &Worker,
@@ -521,13 +521,13 @@ async fn becomes(
     }
 }
 
-/// Returns when it makes no sense any more to wait until the server at `place` begins to take or to answer something.
+/// Returns when the server at `place` has been replaced, so waiting for it to accept or answer is pointless.
 pub async fn given_up(worker: &Worker, place: &ServerPlace) {
     replaced(worker, place, REPLACED_BEGIN_GRACE).await;
 }
 
-/// The OK as the client shall have it, where that is not as it came: without tracker data for one that does not understand them,
-/// without what one did not ask for.
+/// The OK packet for the client, if it must change: without the session tracking data that the client does not support
+/// or did not ask for.
 fn told(ok: &OkPacket<'_>, ends_rows: bool, state: &State) -> Option<Vec<u8>> {
     let client = state.common.capabilities;
     let kept = match client.contains(Capabilities::SESSION_TRACK) {

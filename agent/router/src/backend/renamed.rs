@@ -8,10 +8,10 @@ use vt_wire::{Malformed, PayloadReader};
 
 /// NULL in a text row.
 const NULL_BYTE: u8 = 0xFB;
-/// An EOF packet is shorter, and a row that begins with the same byte longer.
+/// EOF packets are shorter than this, and rows that start with the same byte are not.
 const EOF_LENGTH_MAX: usize = 9;
 
-/// The sequence id and payload of each packet in an answer that was kept.
+/// The sequence id and payload of each packet in a buffered response.
 pub fn packets(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let header = Header::peek(rest)?;
@@ -21,7 +21,7 @@ pub fn packets(mut rest: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
-/// The packets of one result, or of an OK or an error. `is_binary`: it answers a prepared statement.
+/// Renames schemas in the packets of one result, OK or error. `is_binary`: it answers a prepared statement.
 pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<u8>, Malformed> {
     let mut out = Vec::with_capacity(answer.len());
     let mut definitions = None;
@@ -50,7 +50,7 @@ pub fn renamed(answer: &[u8], renames: &Renames, is_binary: bool) -> Result<Vec<
     Ok(out)
 }
 
-/// With DEPRECATE_EOF rows end in an OK that begins like an EOF, and may tell what changed in the session. No row of such answers is so long.
+/// With DEPRECATE_EOF, rows end with an OK that starts like an EOF. No row here is long enough to start that way.
 fn is_ok_of_rows(payload: &[u8]) -> bool {
     payload.first() == Some(&EOF_BYTE)
 }
@@ -76,7 +76,7 @@ fn put(out: &mut Vec<u8>, field: &[u8], renames: &Renames) {
     }
 }
 
-/// Catalogue, schema, table, its own name, column, its own name; numbers follow.
+/// Renames in a column definition's six names: catalog, schema, table, org_table, name and org_name.
 fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
     let mut reader = PayloadReader::new(payload);
     let mut out = Vec::with_capacity(payload.len());
@@ -87,7 +87,7 @@ fn definition(payload: &[u8], renames: &Renames) -> Result<Vec<u8>, Malformed> {
     Ok(out)
 }
 
-/// The bytes of a value in a binary row, by its column's definition. None: a length stands before each value.
+/// The fixed size of a column's values in a binary row. `None` if the values are length-prefixed.
 pub fn width(definition: &[u8]) -> Option<usize> {
     // Flags, decimals and a filler follow the type.
     match definition.iter().rev().nth(5)? {
@@ -99,7 +99,7 @@ pub fn width(definition: &[u8]) -> Option<usize> {
     }
 }
 
-/// The bytes before the values of a binary row: a zero, two unused bits, and a bit for each NULL.
+/// The size of a binary row's header: a zero byte, and the NULL bitmap with its two unused bits.
 pub fn binary_lead(columns: usize) -> usize {
     1 + (columns + 2).div_ceil(8)
 }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_the_keyspace() {
+    fn shard_schema_names_in_a_result_are_replaced_by_the_keyspace_name() {
         let renames = Renames::new("shop", ["shop$_80", "shop$80_"]);
         for capabilities in [Capabilities::NONE, Capabilities::DEPRECATE_EOF] {
             let result = |name: &str| TextResult {

@@ -13,33 +13,32 @@ use crate::error::RouterError;
 use crate::pool::place::ServerPlace;
 use crate::state::{Role, State};
 
-/// While held, a statement tries again this often even if no news came: the server may be back
-/// without any change of the topology.
+/// A held statement is retried this often even without a topology change, because the server may come back without one.
 const RETRY_PERIOD: Duration = Duration::from_millis(50);
 
-/// How often and how long a statement was put off already.
+/// The retries and waits of one statement so far.
 #[derive(Debug, Default)]
 pub struct Retries {
     held: Option<HoldPlace>,
-    /// A broken connection may be a stale one, and the server well: the first is replaced at once.
+    /// A connection has broken. The first may just have been stale, so it is replaced without waiting.
     pub was_broken: bool,
-    /// It was its turn to write to a primary that hands over soon.
+    /// The statement has already waited its turn under the throttling before a switchover.
     pub had_turn: bool,
-    /// No replica can answer it, or none has what the session wrote.
+    /// The statement must go to the primary: no replica can answer it, or none has the session's writes.
     pub at_primary: bool,
-    /// A server ended while it ran it, or seemed to.
+    /// A server crashed, or appeared to, while running the statement.
     pub was_lost: bool,
-    /// It was taken from a server that is replaced.
+    /// The statement was abandoned on a server that had been replaced.
     was_given_up: bool,
-    /// The server had forgotten the prepared statement once; twice is an error.
+    /// The server has already reported the prepared statement as unknown once. A second time is an error.
     pub was_forgotten: bool,
-    /// The primary that did not know the session's user yet.
+    /// The primary that had no account for the session's user yet.
     pub stranger_at: Option<String>,
 }
 
 impl Retries {
-    /// Notes a loss, and tells whether it is the second of its kind: what ends one server, or makes it hang, may do so with the next as well, and
-    /// so with all of them.
+    /// Records a lost attempt, and returns whether it is the second of its kind. A statement that crashes or hangs one
+    /// server could otherwise do so to all of them.
     pub fn was_so_before(&mut self, has_ended: bool) -> bool {
         let before = match has_ended {
             true => &mut self.was_lost,
@@ -48,7 +47,7 @@ impl Retries {
         std::mem::replace(before, true)
     }
 
-    /// The statement's place among those that wait.
+    /// The statement's permit to be held, which is acquired on first use.
     fn place(
         &mut self,
         worker: &Worker,
@@ -62,7 +61,7 @@ impl Retries {
     }
 }
 
-/// A write outside of a transaction, and the beginning of one, to a primary that hands over soon.
+/// Whether to throttle the request: a write or BEGIN outside a transaction, to a primary about to switch over.
 pub fn must_slow_down(
     place: &ServerPlace,
     state: &State,
@@ -80,7 +79,7 @@ fn count_held(worker: &Worker, request: &Request, since: Instant) {
     }
 }
 
-/// Lets the statement wait for its turn, or until the topology changes. It counts as held, and never waits longer than one.
+/// Waits for the statement's turn or a topology change. It counts as held, with the same time limit.
 pub async fn slow_down(
     worker: &Worker,
     state: &mut State,
@@ -109,8 +108,7 @@ pub async fn slow_down(
     outcome.and_then(|()| check_routing(worker, state, request))
 }
 
-/// Holds the statement until the topology changes or it is time to try again; fails when it was held
-/// for as long as it may be.
+/// Holds the statement until the topology changes or it is time to retry. Fails when the hold time limit is reached.
 pub async fn wait(
     worker: &Worker,
     state: &mut State,

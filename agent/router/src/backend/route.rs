@@ -24,14 +24,14 @@ use crate::pool::place::ServerPlace;
 use crate::state::{Database, Role, State};
 use crate::users::Known;
 
-/// Places that a session remembers for its plans.
+/// How many targets of plans a session caches the `Place` for.
 const AIMED_MAX: usize = 16;
 
-/// What is known of where to go.
+/// The result of choosing a server.
 #[derive(Debug)]
 pub enum Resolution {
     Ready(Rc<ServerPlace>),
-    /// The primary moves, or no fit replica is there now.
+    /// The primary is changing, or no usable replica is available now.
     Wait {
         replica_set: String,
         schema: Option<Rc<str>>,
@@ -41,7 +41,7 @@ pub enum Resolution {
 }
 
 impl Resolution {
-    /// The replica set, as far as it is known, for an error.
+    /// The replica set's name for an error message, or a placeholder if it is unknown.
     #[must_use]
     pub fn replica_set(&self) -> String {
         match self {
@@ -57,7 +57,7 @@ struct Server {
     purpose: Purpose,
 }
 
-/// Finds the place for a statement; `at_primary` if a replica could not answer it.
+/// Chooses the server for a statement. `at_primary` is set if a replica could not answer it.
 pub fn resolve(
     worker: &Worker,
     state: &mut State,
@@ -90,10 +90,10 @@ pub fn resolve(
             role,
         };
     };
-    // The newest rights: they may change while a statement waits, and servers forget the passwords of earlier ones.
+    // Use the newest privileges: they may change while a statement waits, which invalidates the old server password.
     let known = state.known_user();
     let user = snapshot.user(&state.user).or(known);
-    // The routers' own account may do everything, so it stands in only for a user who may, too.
+    // The routers' own account has all privileges, so it may substitute only for an administrator.
     if user.is_some_and(|it| !it.has_account() && !it.rights_everywhere().admin) {
         return Resolution::Refuse(RouterError::UserReserved(state.user.clone()));
     }
@@ -132,7 +132,7 @@ pub fn resolve(
     Resolution::Ready(place)
 }
 
-/// `None`: the routers' own account, because the set's agents are too old to create the other one, or no user asks.
+/// The login to use. `None` means the routers' own: there is no user, or the set's agents are too old to create one.
 fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<Known>>) -> Option<Login> {
     match &state.keyspace_account {
         Some(account) => set
@@ -142,7 +142,7 @@ fn login_at(set: &ReplicaSetRoute, state: &State, user: Option<&Arc<Known>>) -> 
     }
 }
 
-/// The keyspace whose share of the pool a statement uses: the first that it names, else that of its schema.
+/// The keyspace whose pool share a statement uses: the first that it names, or else that of its schema.
 fn keyspace_of<'a>(
     snapshot: &RoutingSnapshot,
     request: &'a Request,
@@ -155,7 +155,7 @@ fn keyspace_of<'a>(
     all.find(|it| snapshot.keyspace(it).is_some())
 }
 
-/// Keeps the place for the session's next statements of this kind.
+/// Caches the `Place` for the session's next statements of this kind.
 fn remember(state: &mut State, request: &Request, place: &Rc<ServerPlace>) {
     if place.kind.is_some() && state.replica.as_ref() != Some(place.endpoint()) {
         state.replica = Some(place.endpoint().clone());
@@ -186,14 +186,14 @@ pub fn needs_keyspace(snapshot: &RoutingSnapshot, state: &State, request: &Reque
         || named.any(|it| snapshot.keyspace(it).is_some())
 }
 
-/// The replica set where a session without a keyspace has its transaction, or something else that the statement may need.
+/// For a session without a keyspace: the replica set with its transaction or other state that the request needs.
 fn held_set<'a>(state: &'a State, request: &Request) -> Option<&'a ReplicaSetName> {
     let lease = state.lease.as_ref().filter(|_| !has_keyspace(state))?;
     let is_needed = state.is_bound() || request.traits.intersects(Traits::ASKS_BACK);
     is_needed.then_some(&lease.place.replica_set)
 }
 
-/// Where the session's last such statements went, if that still holds.
+/// The cached `Place` of the session's earlier statements of this kind, if it is still valid.
 fn known_place(
     worker: &Worker,
     state: &State,
@@ -226,7 +226,7 @@ fn known_place(
 
 type SetAndSchema<'a> = (&'a ReplicaSetRoute, Option<&'a str>);
 
-/// Whether the session's own keyspace has shards, or may have.
+/// Whether the session's current database spans several shards, or may do so.
 fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
     match state.database() {
         Some(Database::Keyspace { name, .. }) => snapshot.keyspace(name).is_none_or(is_sharded),
@@ -237,7 +237,7 @@ fn is_in_shards(snapshot: &RoutingSnapshot, state: &State) -> bool {
     }
 }
 
-/// Where the request was sent by its plan, else where its keyspaces are.
+/// The replica set that the request's plan targets, or else the one that holds its keyspaces.
 pub fn find_set<'a>(
     snapshot: &'a RoutingSnapshot,
     state: &'a State,
@@ -254,7 +254,7 @@ pub fn find_set<'a>(
         .ok_or(RouterError::NoKeyspace)
 }
 
-/// The replica set for a text, and in which schema it is meant there; in none where the session's own is elsewhere.
+/// The replica set for a statement, and its default schema there: none if the session's keyspace is on another set.
 pub fn find_replica_set<'a>(
     snapshot: &'a RoutingSnapshot,
     database: Option<&'a Database>,
@@ -310,7 +310,7 @@ pub fn find_replica_set<'a>(
     set.map(|set| (set, schema)).ok_or(RouterError::NoKeyspace)
 }
 
-/// Statements that name no table may go to any primary; one that is open is better than one that moves.
+/// A statement without tables may go to any primary. Prefers a replica set whose primary is open.
 fn any_replica_set(snapshot: &RoutingSnapshot) -> Option<&ReplicaSetRoute> {
     snapshot
         .replica_sets
@@ -320,13 +320,13 @@ fn any_replica_set(snapshot: &RoutingSnapshot) -> Option<&ReplicaSetRoute> {
         .map(|set| &**set)
 }
 
-/// The shard for what names no table, or what all have: whoever reads tables of several has planned it.
+/// The shard for an unplanned statement, which names no table or needs only what all shards have.
 fn first_shard(keyspace: &KeyspaceRoute) -> Result<&ShardRoute, RouterError> {
     let shard = keyspace.shards.first();
     shard.ok_or_else(|| RouterError::UnknownDatabase(keyspace.name.to_string()))
 }
 
-/// The places of the shards that make up exactly that range, among those of their keyspace.
+/// The indexes, within their keyspace, of the shards that make up exactly this range.
 pub fn shards(
     snapshot: &RoutingSnapshot,
     keyspace: &str,
@@ -358,7 +358,7 @@ fn primary(set: &ReplicaSetRoute) -> Option<Server> {
     })
 }
 
-/// Who takes the primary's place soon, as what it will be then.
+/// The candidate that will soon be the primary, with the epoch that it will have then.
 fn successor(set: &ReplicaSetRoute) -> Option<Server> {
     let candidate = set.candidate.as_ref()?;
     let replica = set.replicas.iter().find(|it| it.alias == *candidate)?;

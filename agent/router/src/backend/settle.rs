@@ -19,7 +19,7 @@ use crate::state::{Broken, Lease, State, TransactionEnd, Visibility, Xa};
 /// MySQL's ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION.
 pub const READ_ONLY_TRANSACTION: u16 = 1792;
 
-/// The connection is gone and the statement did not run. Fails if the session lost more than that.
+/// Handles a lost connection on which the statement did not run. Fails if a transaction or session state was lost.
 pub fn survive_loss(
     state: &mut State,
     replica_set: String,
@@ -32,7 +32,7 @@ pub fn survive_loss(
         state.pins.xa = Xa::None;
         let set = replica_set.clone();
         let (broken, error) = match may_be_committed {
-            // Who rolls back asks for nothing that is not so.
+            // A client that sends ROLLBACK is only told that the transaction is lost, not that its outcome is unknown.
             true if request.ends_transaction != Some(TransactionEnd::Rollback) => (
                 Broken::Unknown { replica_set: set },
                 RouterError::TransactionUnknown { replica_set },
@@ -42,21 +42,21 @@ pub fn survive_loss(
                 RouterError::TransactionLost { replica_set },
             ),
         };
-        // COMMIT and ROLLBACK end the transaction, and with it the error; with AND CHAIN the client believes to be in the next one.
+        // COMMIT and ROLLBACK clear the error. After AND CHAIN it stays: the client expects a new transaction.
         if let None | Some(TransactionEnd::RollbackAndChain) = request.ends_transaction {
             state.broken = Some(broken);
         }
         return Err(error);
     }
     if state.is_bound() && request.ends_transaction == Some(TransactionEnd::Rollback) {
-        // There is nothing to roll back. What else is gone, the next statement is told.
+        // There is nothing to roll back. The next statement reports the lost session state.
         return Err(RouterError::TransactionLost { replica_set });
     }
     if state.is_bound() {
         state.lose_connection();
         return Err(RouterError::SessionStateLost { replica_set });
     }
-    // What is prepared is on every server, and whoever has its name ends it.
+    // A prepared XA transaction is replicated, so any session that knows its XID can end it.
     state.pins.xa = Xa::None;
     if std::mem::take(&mut state.pins.diagnostics) && request.traits.intersects(Traits::ASKS_BACK) {
         return Err(RouterError::DiagnosticsLost);
@@ -64,7 +64,7 @@ pub fn survive_loss(
     Ok(())
 }
 
-/// The statement was sent and its answer did not come whole. Returns if it may be repeated.
+/// Handles a statement that was sent but whose response was lost. Returns `Ok` if it may be retried.
 pub fn after_loss(
     state: &mut State,
     replica_set: String,
@@ -76,12 +76,12 @@ pub fn after_loss(
         || request
             .traits
             .intersects(Traits::IMPLICIT_COMMIT | Traits::MAY_COMMIT);
-    // SET leaves nothing on a server but in its session, unless it ends a transaction.
+    // SET changes only session state, unless it ends a transaction.
     let only_sets = request.visibility == Visibility::Nothing
         && request.ends_transaction.is_none()
         && !state.is_in_transaction()
         && !state.may_have_ended;
-    // The server rolls back itself what a lost connection had open, and without autocommit whatever no commit follows.
+    // MySQL rolls back the open transaction of a lost connection, which without autocommit includes this statement.
     let is_harmless = only_sets
         || !commits && (request.is_read_only || request.only_ends || !state.is_autocommit());
     let in_transaction = state.is_in_transaction() && !state.may_have_ended;
@@ -89,7 +89,7 @@ pub fn after_loss(
         Err(error) if is_harmless || (in_transaction && !commits) => error,
         Ok(()) if is_harmless && !sent_any => return Ok(()),
         lost => {
-            // One thing at a time: what else is gone, the next statement is told.
+            // Only one error is returned now. The next statement reports the lost session state.
             state.pins.state |= matches!(lost, Err(RouterError::SessionStateLost { .. }));
             if state.broken.is_some() {
                 let replica_set = replica_set.clone();
@@ -105,7 +105,7 @@ pub fn after_loss(
     }
 }
 
-/// After an answer: what the session is now, and whether it keeps the connection.
+/// Updates the session's state after a response, and keeps or releases its connection.
 pub fn settle(
     worker: &Worker,
     state: &mut State,
@@ -129,7 +129,7 @@ pub fn settle(
         state.common.lex.no_backslash_escapes =
             state.status.contains(ServerStatus::NO_BACKSLASH_ESCAPES);
         state.may_have_ended = false;
-        // No text is sent while the client has to hear of a transaction that is gone, but one that begins with ROLLBACK.
+        // After a lost transaction, only a query that starts with ROLLBACK is sent, so this clears the error.
         if request.answer == Answer::Results {
             state.broken = None;
         }
@@ -157,11 +157,11 @@ pub fn settle(
     if state.chooses_reports && state.note_autocommit() {
         connection.settings = Rc::clone(&state.common.settings);
     }
-    // Whether the session lost more than a connection, its next statement finds out.
+    // If session state was lost with the connection, the next statement detects that.
     keep_if_whole(worker, state, connection, place);
 }
 
-/// A statement that fails counts too: a procedure or a multi-statement query keeps what it has done before.
+/// Tracks whether the transaction has written. Failed statements count: a procedure or batch keeps earlier writes.
 fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
     let is_over = match summary.error {
         None => {
@@ -169,7 +169,7 @@ fn note_writes(state: &mut State, request: &Request, summary: &Summary) {
         }
         Some(_) => !state.is_in_transaction() && state.is_autocommit(),
     };
-    // A read-only transaction could not record the decision of an atomic commit.
+    // A refused write must not count, because a read-only transaction could not record an atomic commit's decision.
     let is_read_only = summary.error == Some(READ_ONLY_TRANSACTION);
     state.has_written = !is_over && (state.has_written || request.writes() && !is_read_only);
 }
@@ -195,8 +195,8 @@ fn pin(state: &mut State, request: &Request, summary: &Summary) {
         state.pins.state = true;
     }
     pin_locks(state, request, is_error);
-    // A statement without tables does not begin it, and UNLOCK TABLES or a DDL that fails early do not end it. Those that do cannot be
-    // told from them, and keep it needlessly.
+    // SET TRANSACTION stays pending through statements without tables, UNLOCK TABLES and DDL that fails early.
+    // Statements that consume it look the same, so they keep the pin needlessly.
     let is_over = request.ends_transaction.is_some() && !is_error;
     state.pins.next_transaction = !state.is_in_transaction()
         && (request.traits.intersects(Traits::NEXT_TRANSACTION)
@@ -233,7 +233,7 @@ fn pin_locks(state: &mut State, request: &Request, is_error: bool) {
         state.pins.has_table_locks = !unlocks;
     }
     let is_counted = request.lock.as_ref().is_some_and(|change| {
-        // Under this limit a server calls no function, in DO either.
+        // With `sql_select_limit = 0`, MySQL calls no function, not even in DO.
         let limit = state.setting(b"sql_select_limit");
         let has_run = !is_error && limit.is_none_or(|it| it != b"0");
         state.pins.locks.note(change, has_run)
@@ -257,7 +257,7 @@ pub fn keep_if_whole(
     }
 }
 
-/// Takes the session's connection away from it: reset in the background, then anybody's.
+/// Releases the session's connection. It is reset in the background, and then returned to the pool.
 pub fn release(worker: &Worker, state: &mut State) {
     let Some(Lease {
         mut connection,
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
     use crate::observe::processlist::Processlist;
 
-    /// What is asked for when the connection breaks before the answer has begun.
+    /// The kind of statement that is running when the connection breaks, before any response.
     #[derive(Debug, Clone, Copy)]
     enum Asked {
         Read,
@@ -295,7 +295,7 @@ mod tests {
         Rollback,
         RollbackAndChain,
         WriteThenRollback,
-        /// SET autocommit and its like.
+        /// SET autocommit and similar statements.
         Set,
     }
 
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_answer_is_told_as() {
+    fn a_lost_response_is_retried_or_reported_by_statement_kind_and_transaction_state() {
         #[derive(Debug, PartialEq)]
         enum Told {
             Repeated,
@@ -358,7 +358,7 @@ mod tests {
             OutcomeUnknown,
         }
         use Told::*;
-        // Outside of a transaction, in one, and after an error in it, which may have ended it.
+        // The three cases: outside a transaction, inside one, and after an error that may have ended it.
         for (asked, expected) in [
             (Asked::Read, [Repeated, TransactionLost, TransactionUnknown]),
             (
@@ -375,7 +375,7 @@ mod tests {
                 [Repeated, TransactionLost, TransactionLost],
             ),
             (Asked::Set, [Repeated, OutcomeUnknown, OutcomeUnknown]),
-            // That no other begins has to be told.
+            // The client must learn that no new transaction has begun.
             (
                 Asked::RollbackAndChain,
                 [Repeated, TransactionLost, TransactionUnknown],

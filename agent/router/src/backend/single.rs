@@ -22,7 +22,7 @@ use crate::pool::place::ServerPlace;
 use crate::spans::Server;
 use crate::state::{Lease, Role, State};
 
-/// Carries `request` out and its answer to where it belongs.
+/// Runs `request` and sends its response to `sink`.
 pub async fn run(
     worker: &Worker,
     state: &mut State,
@@ -78,7 +78,7 @@ pub async fn run(
                 why
             }
             Attempt::Lost { sent_any, boundary } => {
-                // Else the router itself gave it up, for a server that is replaced.
+                // If the connection is intact, the router itself abandoned it because the server was replaced.
                 let has_ended = connection.channel.is_disturbed();
                 drop(connection);
                 let replica_set = place.replica_set.to_string();
@@ -94,7 +94,7 @@ pub async fn run(
     }
 }
 
-/// The server as a span names it.
+/// Describes the server for a tracing span.
 fn server(place: &ServerPlace, connection: &Connection) -> Server {
     Server {
         endpoint: place.endpoint().clone(),
@@ -107,7 +107,7 @@ fn server(place: &ServerPlace, connection: &Connection) -> Server {
     }
 }
 
-/// After an attempt that may be repeated: what to do before the next.
+/// Prepares for the retry of an attempt, and waits if necessary.
 async fn before_next(
     worker: &Worker,
     state: &mut State,
@@ -117,12 +117,12 @@ async fn before_next(
     why: Obstacle,
 ) -> Result<(), RouterError> {
     if why == Obstacle::ReadOnly && !place.is_primary() {
-        // It writes although it reads alone by its text.
+        // The statement looked read-only but tried to write, so retry it on the primary.
         retries.at_primary = true;
         return Ok(());
     }
     if why == Obstacle::Broken {
-        // What lies idle beside a broken connection is likely broken as well.
+        // The idle connections to the same server are probably broken too.
         drop(place.bucket.take_stale(Instant::now(), Duration::ZERO));
         if !std::mem::replace(&mut retries.was_broken, true) {
             return Ok(());

@@ -8,14 +8,14 @@ use super::streams::Feed;
 use crate::net::socket::Channel;
 use crate::observe::processlist::Process;
 
-/// What is kept of an answer: counts, errors, descriptions of tables, and rows on their way to another server.
+/// The limit for a buffered response: counts, errors, table descriptions, or rows for another server.
 pub const KEPT_LENGTH_MAX: usize = 8 << 20;
 
 pub enum Sink<'a> {
     Client(&'a mut Channel),
-    /// The client gets nothing of it.
+    /// The response is buffered, and not sent to the client.
     Kept(&'a mut Vec<u8>),
-    /// The router reads its rows as they come.
+    /// The router reads the rows as they arrive.
     Stream(&'a mut Feed),
 }
 
@@ -37,11 +37,11 @@ impl<'a> Goal<'a> {
     }
 }
 
-/// An answer is longer than what may be kept.
+/// The error for a response that exceeds the buffer limit.
 pub struct TooLong;
 
 impl Sink<'_> {
-    /// Forgets what came of an attempt before; nothing of one goes to a client that is repeated.
+    /// Discards the output of an earlier attempt. An attempt is retried only if nothing went to the client.
     pub fn begin(&mut self) {
         match self {
             Self::Client(_) | Self::Stream(_) => {}
@@ -49,7 +49,7 @@ impl Sink<'_> {
         }
     }
 
-    /// Whether the number of a packet matters to what takes it.
+    /// Whether the sink assigns its own sequence ids to packets, as a compressed client connection does.
     pub fn numbers_packets(&self) -> bool {
         matches!(self, Self::Client(client) if client.numbers_packets())
     }
@@ -60,16 +60,16 @@ impl Sink<'_> {
         }
     }
 
-    /// Returns when nobody wants the answer any more.
+    /// Returns when the client has disconnected.
     pub async fn closed(&mut self) {
         match self {
             Self::Client(client) => client.closed().await,
-            // Whoever keeps answers watches the client.
+            // The caller that buffers or streams the response watches the client itself.
             Self::Kept(_) | Self::Stream(_) => std::future::pending().await,
         }
     }
 
-    /// Takes the first bytes of a server's input.
+    /// Consumes the first `ready` bytes of the server's input.
     pub async fn take(
         &mut self,
         ready: usize,
@@ -92,7 +92,7 @@ impl Sink<'_> {
     }
 }
 
-/// Writes to a client. One that reads nothing would otherwise keep its session, and its transaction's locks, for ever.
+/// Writes to a client with a timeout. One that never reads would otherwise keep its session and locks forever.
 pub async fn write_within(
     client: &mut Channel,
     process: &Process,

@@ -11,36 +11,36 @@ use vt_wire::{Capabilities, Malformed};
 
 use crate::error::RouterError;
 
-/// Reads of one server that may wait for the reader.
+/// How many batches of rows from one server may be queued for the reader.
 const BATCHES_MAX: usize = 2;
 
-/// What came of an answer, as whole payloads.
+/// The part of a response received so far, as complete payloads.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Rows {
-    /// Everything before the rows: the count of columns, their definitions, and the EOF for clients that want it. It comes whole.
+    /// The packets before the rows, delivered together: column count, definitions, and EOF if the client expects it.
     pub head: Vec<Vec<u8>>,
     pub rows: VecDeque<Vec<u8>>,
     pub is_whole: bool,
 }
 
-/// The server's end of a stream.
+/// The sending end of a stream, which is fed with the server's bytes.
 #[derive(Debug)]
 pub struct Feed {
     capabilities: Capabilities,
     sender: mpsc::Sender<Rows>,
-    /// The beginning of a packet.
+    /// The bytes of an incomplete packet.
     rest: Vec<u8>,
     /// The first packets of a row of 16 MiB or more.
     payload: Vec<u8>,
-    /// Packets of the head that are still to come. None: the answer has not begun.
+    /// How many packets before the rows are still to come. `None` until the response begins.
     left: Option<u64>,
     batch: Rows,
-    /// What the answer ended with.
+    /// The error that ended the response, if any.
     pub error: Option<RouterError>,
 }
 
 impl Feed {
-    /// Takes the next bytes of the answer. When the reader has left, they are dropped: the connection stays usable.
+    /// Takes the next bytes of the response. If the reader is gone they are discarded, so the connection stays usable.
     pub async fn take(&mut self, bytes: &[u8]) -> Result<(), Malformed> {
         self.rest.extend_from_slice(bytes);
         let mut at = 0;
@@ -85,11 +85,11 @@ impl Feed {
     }
 }
 
-/// The reader's end of all streams.
+/// The receiving end of all streams.
 #[derive(Debug, Default)]
 pub struct Streams {
     receivers: Vec<mpsc::Receiver<Rows>>,
-    /// What each has delivered and the reader has not taken yet.
+    /// For each stream, the rows that have arrived and not been read yet.
     pub all: Vec<Rows>,
 }
 
@@ -115,7 +115,7 @@ impl Streams {
         self.all.iter().all(|it| it.is_whole && it.rows.is_empty())
     }
 
-    /// Waits until a stream whose rows are used up has more, or has ended. Fails if one broke off; its sender knows why.
+    /// Waits until an empty stream has more rows or has ended. Fails if one was aborted; its sender has the error.
     pub async fn fill(&mut self) -> Result<(), RouterError> {
         std::future::poll_fn(|context| {
             let mut outcome = Poll::Pending;
@@ -144,9 +144,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn rows_arrive_whole_however_the_bytes_come() {
+    async fn rows_are_reassembled_however_the_bytes_are_split() {
         for (capabilities, head) in [(Capabilities::NONE, 3), (Capabilities::DEPRECATE_EOF, 2)] {
-            // With the bytes of its length, the third fills a packet exactly.
+            // In the third case, the value and its length prefix fill a packet exactly.
             for (length, prefix, piece) in [
                 (0, 1, 1),
                 (7, 1, 3),

@@ -14,11 +14,11 @@ use crate::error::RouterError;
 use crate::pool::connection::Connection;
 use crate::state::State;
 
-/// A variable is read from memory.
+/// The timeout for reading a user variable. It is short, because the server answers from memory.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-/// What a user variable holds. Nothing without a connection of its own, for such a session has set none. A connection that does not
-/// answer is lost, with the variable: nobody knows what it would answer next.
+/// Reads a user variable. Returns nothing if the session holds no connection, as it has then set no variable. A
+/// connection that does not answer is dropped, with the variable, as its next response would be unpredictable.
 pub async fn read_variable(state: &mut State, name: &[u8]) -> Result<Vec<u8>, RouterError> {
     let Some(mut lease) = state.lease.take() else {
         return Ok(Vec::new());
@@ -34,9 +34,9 @@ pub async fn read_variable(state: &mut State, name: &[u8]) -> Result<Vec<u8>, Ro
     Ok(Vec::new())
 }
 
-/// The value; empty for NULL, and where the server refuses to say it, as it then refuses to prepare it.
+/// Queries the variable's value. Empty for NULL, and after a server error, because PREPARE then fails too.
 async fn ask(connection: &mut Connection, name: &[u8]) -> Option<Vec<u8>> {
-    // The session's `sql_select_limit` may be 0, and its `character_set_results` one that no statement is written in.
+    // The session's `sql_select_limit` may be 0, and its `character_set_results` may be invalid for SQL text.
     let sql = [b"SELECT CAST(", name, b" AS BINARY) LIMIT 1"].concat();
     let payload = encode_query(&sql, connection.capabilities);
     let mut commands = std::mem::take(&mut connection.outstanding);

@@ -12,17 +12,17 @@ use super::relay::given_up;
 use crate::pool::connection::CONNECT_TIME_MAX;
 use crate::state::Xa;
 
-/// With a limit of its own, because the session's `sql_select_limit` may be 0.
+/// Returns a row if the server is read-only. It has a LIMIT because the session's `sql_select_limit` may be 0.
 pub const IS_CLOSED: &str = "SELECT 1 FROM DUAL WHERE @@global.read_only LIMIT 1";
 
 impl Exchange<'_, '_> {
-    /// Within its XA transaction a session has asked before.
+    /// Whether to check that the server is writable. Within an XA transaction, the session has already checked.
     pub(super) fn needs_open_server(&self, request: &Request) -> bool {
         request.traits.intersects(Traits::OF_XA)
             && (self.state.pins.xa == Xa::None || !self.state.is_in_transaction())
     }
 
-    /// The answer holds while the connection lives: a primary that has a prepared transaction ends all sessions before it closes.
+    /// Checks that the server is writable. A primary with prepared transactions ends all sessions before that changes.
     pub(super) async fn check_open(&mut self) -> Result<(), Attempt> {
         let mut commands = std::mem::take(&mut self.connection.outstanding);
         let query = encode_query(IS_CLOSED.as_bytes(), self.connection.capabilities);

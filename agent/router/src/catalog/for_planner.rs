@@ -9,7 +9,7 @@ use vt_sql::ddl::NameCase;
 
 use super::StatementCatalog;
 
-/// Those of a temporary table are not read: no plan needs them for a table in one shard.
+/// Stands in for a temporary table's keys, which are not read: no plan needs them for a table in one shard.
 const NO_KEYS: &Keys = &Keys {
     unique: Vec::new(),
     is_referenced: false,

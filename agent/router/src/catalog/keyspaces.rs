@@ -12,7 +12,7 @@ use vt_vschema::CompiledKeyspace;
 use super::{CachedKeyspace, Names, StatementCatalog, is_open};
 use crate::pool::place::Target;
 
-/// A sharded keyspace as its clients name it, and the shard that answers for it.
+/// A sharded keyspace with its client-visible name, vschema and shards.
 pub struct Home<'a> {
     pub keyspace: &'a str,
     pub vschema: &'a Rc<CompiledKeyspace>,
@@ -23,12 +23,12 @@ pub struct Home<'a> {
 pub type FunctionNames = Rc<BTreeSet<String>>;
 
 impl StatementCatalog {
-    /// The place for those stored functions of the session's keyspace that cannot run in just any shard.
+    /// The cache of the session keyspace's stored functions that cannot run in just any shard.
     pub fn unusable_functions(&self) -> Option<&OnceCell<FunctionNames>> {
         Some(&self.own.as_ref()?.unusable_functions)
     }
 
-    /// The keyspace that keeps the statement's plan, if it concerns no other.
+    /// The keyspace that caches the statement's plan, if the statement uses no other.
     pub(super) fn only(&self) -> Option<&CachedKeyspace> {
         let first = self.own.as_ref().or(self.named.first())?;
         self.named
@@ -48,7 +48,7 @@ impl StatementCatalog {
         self.find(keyspace).is_some()
     }
 
-    /// Where the shards of sharded keyspaces are, with the numbers of their replica sets.
+    /// The target of every shard of the statement's sharded keyspaces, with its replica set's number.
     #[must_use]
     pub fn targets(&self) -> Vec<(usize, Target)> {
         let all = self.own.iter().chain(&self.named);
@@ -57,7 +57,7 @@ impl StatementCatalog {
         shards.map(|(shard, it)| (shard.set, it.clone())).collect()
     }
 
-    /// What to rename in answers, if a keyspace is sharded.
+    /// The schema names to translate in responses, if one of the keyspaces is sharded.
     #[must_use]
     pub fn names(&self) -> Option<Rc<Names>> {
         let mut all = self.named.iter().chain(&self.own);
@@ -85,8 +85,8 @@ impl StatementCatalog {
         })
     }
 
-    /// A shard for what all of them know, such as the columns of a table. One replica set without a primary must not hold up the others,
-    /// and neither must a shard that moves.
+    /// Picks a shard to ask for metadata that all shards have, such as columns. It avoids replica sets without a
+    /// primary and shards that are moving, so that these block nothing else.
     #[must_use]
     pub fn any_shard(&self, keyspace: &str, snapshot: &RoutingSnapshot) -> Option<&Shard> {
         let known = self.find(keyspace)?;

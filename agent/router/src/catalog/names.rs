@@ -11,7 +11,7 @@ use super::is_sharded;
 #[derive(Debug, Default)]
 pub struct Names {
     pub all: Vec<String>,
-    /// The keyspace of each.
+    /// The keyspace name for each schema name.
     pub keyspaces: BTreeMap<Vec<u8>, String>,
     pub renames: Renames,
 }

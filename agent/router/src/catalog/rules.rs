@@ -15,7 +15,7 @@ pub struct Cache(RefCell<Option<(Arc<RoutingSnapshot>, Rc<CompiledRules>)>>);
 
 pub struct CompiledRules {
     pub rules: Rules,
-    /// The names that mean another table, by table and keyspace. An empty keyspace: in a session without a database.
+    /// The names that rules redirect: table name to keyspaces. An empty keyspace is for sessions without a database.
     redirected: BTreeMap<Vec<u8>, BTreeSet<String>>,
 }
 
@@ -52,7 +52,7 @@ impl CompiledRules {
                 .and_then(|it| Keyspace::parse(it).ok());
             let keyspace = parsed.map(|it| it.document).unwrap_or_default();
             keyspace.tables.keys().for_each(|table| note(table, None));
-            // The only keyspace is meant by sessions without a database once it has a vschema. Until then they hear what a server says.
+            // A sole keyspace becomes the default for sessions without a database only once it has a vschema.
             if route.vschema.is_some() || snapshot.keyspaces.len() > 1 {
                 whole.keyspaces.insert(route.name.to_string(), keyspace);
             }
@@ -79,7 +79,7 @@ impl CompiledRules {
         }
     }
 
-    /// A name in the text that may mean another table. Texts without one need not be parsed.
+    /// Finds a name in the text that a rule may redirect. A text without one need not be parsed.
     #[must_use]
     pub fn suspect(
         &self,

@@ -15,16 +15,16 @@ use vt_planner::sharding::{Sequence, SequenceKind};
 use vt_proto::epoch::Revision;
 use vt_proto::routing::RoutingSnapshot;
 
-/// With fewer statements in a second, a thread takes no more numbers than it needs, so ids rise in time over all routers and have no gaps.
+/// Below this many statements per second a thread reserves no ids ahead, so ids rise across routers, without gaps.
 const CALM_RATE: u64 = 200;
 const RATE_TIME: Duration = Duration::from_secs(1);
-/// The most numbers that a thread takes in advance for a table's own counter.
+/// The most ids that a thread reserves in advance from a table's automatic counter.
 const AHEAD_MAX: u64 = 10_000;
 
 pub fn lease(kind: SequenceKind) -> Duration {
     match kind {
         SequenceKind::Automatic => Duration::from_millis(50),
-        // Its table says how many numbers a router takes at once, and they should last.
+        // The sequence table sets how many ids a router reserves at once, so allow time to use them.
         SequenceKind::Explicit => Duration::from_secs(1),
     }
 }
@@ -38,29 +38,29 @@ pub struct Counters {
 
 #[derive(Default)]
 pub struct Counter {
-    /// One session at a time asks the server, also for those that wait here.
+    /// Only one session at a time queries the server. It also reserves ids for the sessions waiting on this lock.
     pub turn: Mutex<()>,
-    /// The numbers that those need.
+    /// The number of ids that the waiting sessions need.
     waiting: Cell<u64>,
     block: RefCell<Option<Block>>,
-    /// No id below this is given any more, until that time.
+    /// The sequence is known to generate no id below this value. Valid until the given time.
     past: Cell<Option<(u64, Instant)>>,
     rate: Cell<Option<Rate>>,
-    /// The `cache` of an explicit sequence.
+    /// The `cache` column of an explicit sequence's table.
     pub cache: Cell<Option<u64>>,
-    /// The routing with which the counter was last compared with the rows.
+    /// The routing state at which the counter was last checked against the stored rows.
     pub checked: Cell<Option<(Revision, History)>>,
 }
 
 pub struct Block {
     pub numbers: Range<u64>,
-    /// They are for statements that have asked by then.
+    /// The ids may go only to statements that asked by this time.
     pub until: Instant,
-    /// As it was before they were taken.
+    /// The sequence's history just before the ids were reserved.
     pub history: History,
 }
 
-/// Statements in this second and in the one before.
+/// The number of statements in the current second and in the previous one.
 #[derive(Clone, Copy)]
 struct Rate {
     since: Instant,
@@ -68,7 +68,7 @@ struct Rate {
     previous: u64,
 }
 
-/// Counts a session's numbers among those that are waited for, for as long as it lives.
+/// A guard that adds a session's ids to the counter's `waiting` total until it is dropped.
 pub struct Waiting<'a>(&'a Counter, u64);
 
 impl Drop for Waiting<'_> {
@@ -82,8 +82,8 @@ impl Counters {
         Rc::clone(self.all.borrow_mut().entry(sequence.clone()).or_default())
     }
 
-    /// After a workflow's switch, another table has the keyspace's counters, and it knows nothing of this thread's ids.
-    /// They are replaced and not emptied, because an answer from the old table may still be on its way.
+    /// Resets a keyspace's counters if a workflow's switch has moved them to a table that lacks this thread's ids. They
+    /// are replaced, not cleared, because a response from the old table may still arrive.
     pub fn follow_home(&self, keyspace: &str, schema: &str) {
         let mut homes = self.homes.borrow_mut();
         let before = homes.insert(keyspace.to_owned(), schema.to_owned());
@@ -93,7 +93,7 @@ impl Counters {
         }
     }
 
-    /// Also counts the statement that asks.
+    /// Whether the sequence is known to be past `id`. If so, it also counts the statement for the rate.
     pub fn is_past(&self, sequence: &Sequence, id: u64) -> bool {
         let (all, now) = (self.all.borrow(), Instant::now());
         let counter = all.get(sequence).filter(|it| it.is_past(id, now));
@@ -124,7 +124,7 @@ impl Counter {
         self.waiting.get()
     }
 
-    /// How many numbers to take in advance, if each statement needs `count`. Few of them should be left when the lease ends.
+    /// How many ids to reserve in advance, if each statement needs `count`. Few should be left when the lease ends.
     pub fn ahead(&self, kind: SequenceKind, count: u64) -> u64 {
         let rate = self.rate.get().map_or(0, |it| it.current.max(it.previous));
         let in_half_a_lease = rate * lease(kind).as_millis() as u64 / 2_000;
@@ -135,7 +135,7 @@ impl Counter {
         }
     }
 
-    /// The first of so many numbers for a statement that has asked at that time, if the thread has them.
+    /// Takes `count` reserved ids for a statement that asked at `asked`. Returns the first, if there are enough.
     pub fn give(&self, count: u64, asked: Instant, history: History) -> Option<u64> {
         let mut block = self.block.borrow_mut();
         let block = block
@@ -158,7 +158,7 @@ impl Counter {
             .is_some_and(|(next, until)| id < next && now <= until)
     }
 
-    /// The thread's own numbers may be lower, and are dropped.
+    /// Records that the sequence was raised to `next`, and drops the thread's reserved ids, which may be lower.
     pub fn note_raised(&self, next: u64, until: Instant) {
         self.past.set(Some((next, until)));
         self.block.take();
@@ -170,12 +170,12 @@ impl Counter {
     }
 }
 
-/// Tells whether the table of a sequence may have gone back in time between two snapshots.
+/// Detects whether a sequence's table may have lost writes between two routing snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct History {
     /// Changes with each new primary of the sequence's replica set.
     pub epochs: u64,
-    /// Zero while that replica set was never restored. Then it changes with each restore of any set, which may bring rows back.
+    /// Zero until the sequence's replica set is restored. Then any set's restore changes it, as rows may come back.
     pub restores: u64,
 }
 
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_only_for_statements_within_their_lease_and_epoch() {
+    fn reserved_ids_are_given_out_only_within_their_lease_and_epoch() {
         let (counter, until, history) = (Counter::default(), Instant::now(), History::default());
         counter.keep(Block {
             numbers: 10..15,
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_busy_thread_takes_numbers_in_advance() {
+    fn only_a_busy_thread_reserves_ids_in_advance() {
         let (counter, now) = (Counter::default(), Instant::now());
         let ahead_after = |statements: u64, seconds: u64| {
             (0..statements)

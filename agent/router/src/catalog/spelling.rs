@@ -9,7 +9,7 @@ use vt_vschema::CompiledKeyspace;
 
 use super::{CatalogCache, StatementCatalog};
 
-/// Its answer depends neither on the session's character set nor on its `sql_select_limit`.
+/// Returns a row if table names are case-insensitive, whatever the session's character set or `sql_select_limit`.
 pub const NAME_CASE_QUERY: &str = "SELECT 1 FROM DUAL WHERE @@lower_case_table_names > 0 LIMIT 1";
 
 #[must_use]
@@ -26,7 +26,7 @@ impl StatementCatalog {
         self.find(keyspace)?.vschema.as_deref()
     }
 
-    /// The name under which a table's definition is kept.
+    /// The name under which a table's definition is cached.
     #[must_use]
     pub fn spelling<'a>(&self, keyspace: &str, table: &'a [u8]) -> Cow<'a, [u8]> {
         self.vschema(keyspace)
@@ -35,7 +35,7 @@ impl StatementCatalog {
 }
 
 impl CatalogCache {
-    /// Definitions and plans stay valid: none was kept under a name whose meaning this changes.
+    /// Records whether table names are case-sensitive. Cached definitions and plans stay valid: no key changes meaning.
     pub fn learn_name_case(&self, catalog: &mut StatementCatalog, keyspace: &str, case: NameCase) {
         let all = catalog
             .own

@@ -17,7 +17,7 @@ use super::proofs::SAMPLE_ROWS;
 use crate::backend::Failure;
 use crate::backend::own_account::{if_table_exists, number};
 
-/// Further ones are found when these are fixed.
+/// The most problems reported at once. Further ones are found after these are fixed.
 const PROBLEMS_MAX: usize = 20;
 
 fn text(sql: &[u8]) -> String {
@@ -52,7 +52,7 @@ impl Inspector<'_> {
         Ok(problems)
     }
 
-    /// Why the entry would be refused if it were new.
+    /// The reason why the table's vschema entry would be refused if it were new, if there is one.
     async fn hidden_rows(
         &self,
         vschema: &CompiledKeyspace,
@@ -77,7 +77,7 @@ impl Inspector<'_> {
                     self.are_placed(facts, vindex, entry.primary() == Some(vindex), false)
                         .await?
                 }
-                // Rows without an entry are in order if they have NULL, or if the owner's row is gone.
+                // Only for an owned lookup: a row may lack an entry if it has NULL, or if the owner's row was deleted.
                 Proof::LookedUp(vindex)
                     if is_readable(vindex) && vindex.is_owned && vindex.columns.len() == 1 =>
                 {
@@ -96,12 +96,12 @@ impl Inspector<'_> {
         Ok(None)
     }
 
-    /// The first rows of a reference table arrive in one shard after the other.
+    /// Whether the set of non-empty shards has changed, as it does while a reference table gets its first rows.
     async fn has_changed(&self, facts: &TableFacts) -> Result<bool, Failure> {
         Ok(self.facts(&facts.name).await?.filled_shards != facts.filled_shards)
     }
 
-    /// A lookup that was added to a filled table lacks its oldest rows.
+    /// Whether the table's first rows have lookup entries. A lookup added to a non-empty table lacks the oldest rows.
     async fn are_first_rows_looked_up(
         &self,
         facts: &TableFacts,
@@ -151,7 +151,7 @@ impl Inspector<'_> {
                     &condition,
                 )
                 .await;
-            // A row that is deleted meanwhile takes its lookup row along.
+            // A concurrent DELETE also removes the lookup row, so check that the row still exists.
             if if_table_exists(found)? != Some(true)
                 && self.rows_at(shard, sql).await? == [[Some(value)]]
             {
@@ -161,7 +161,7 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// Shards that count on their own all start with the same ids, and stay close to each other.
+    /// Looks for an id in two shards. Shards that use their own AUTO_INCREMENT start alike and stay close together.
     async fn doubled_id(
         &self,
         facts: &TableFacts,
@@ -177,7 +177,7 @@ impl Inspector<'_> {
         else {
             return Ok(None);
         };
-        // With a key such as (tenant, id), equal ids may be meant.
+        // With a key such as (tenant, id), duplicate ids may be intended.
         let keys = self.keys(&facts.name).await?;
         if !keys.unique.iter().any(|it| {
             it.columns
@@ -203,7 +203,7 @@ impl Inspector<'_> {
                 .iter()
                 .filter_map(|it| number(it.first()))
             {
-                // The row may have moved from that shard to this one meanwhile.
+                // Check again, because the row may have moved from the other shard to this one.
                 if let Some(other) = seen.insert(id, shard)
                     && self
                         .is_in_any([other], &facts.name, &format!("{name} = {id}"))

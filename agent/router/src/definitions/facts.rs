@@ -17,7 +17,7 @@ use crate::error::RouterError;
 pub struct Inspector<'a> {
     pub(super) account: OwnAccount<'a>,
     catalog: StatementCatalog,
-    /// It answers for all of them.
+    /// The first shard, which is asked for the metadata that all shards share.
     first: Shard,
 }
 
@@ -29,7 +29,7 @@ fn text(field: Option<Vec<u8>>) -> String {
     String::from_utf8_lossy(&field.unwrap_or_default()).into_owned()
 }
 
-/// One column of a foreign key.
+/// Parses the row that describes one column of a foreign key.
 fn cascade(row: Row) -> Option<Cascade> {
     let [column, parent, on_delete, on_update] = <[_; 4]>::try_from(row).ok()?;
     let rules = [text(on_delete), text(on_update)];
@@ -67,7 +67,7 @@ impl<'a> Inspector<'a> {
         self.keyspace().shards.len() > 1
     }
 
-    /// For a query of `information_schema`.
+    /// Runs a query on `information_schema` in a shard.
     pub(super) async fn catalog_at(
         &self,
         shard: &Shard,
@@ -77,7 +77,7 @@ impl<'a> Inspector<'a> {
         self.account.catalog_rows(&part).await
     }
 
-    /// For a query of the keyspace's tables.
+    /// Runs a query on the keyspace's tables in a shard.
     pub(super) async fn rows_at(
         &self,
         shard: &Shard,
@@ -87,7 +87,7 @@ impl<'a> Inspector<'a> {
         self.account.table_rows(self.keyspace().name, &part).await
     }
 
-    /// The same vschema, which finds tables as the servers do.
+    /// A copy of the vschema that treats the case of table names as the servers do.
     pub async fn with_name_case(
         &self,
         vschema: &CompiledKeyspace,
@@ -120,7 +120,7 @@ impl<'a> Inspector<'a> {
             .collect())
     }
 
-    /// Whether the first shard has such a table, and whether the last one has. They differ after DDL that has failed in between.
+    /// Whether the table exists in the first shard, and in the last. They differ after DDL that failed partway.
     pub async fn has_table(&self, table: &[u8]) -> Result<[bool; 2], Failure> {
         let mut found = [false; 2];
         let last = self.keyspace().shards.last().unwrap_or(&self.first);
@@ -179,7 +179,7 @@ impl<'a> Inspector<'a> {
             .await?;
         facts.triggers = triggers.into_iter().flatten().flatten().collect();
         for part in Details::filled_shards(self.keyspace().shards, 0, table) {
-            // A broken run of CREATE, DROP or RENAME has left it in some shards only.
+            // An interrupted CREATE, DROP or RENAME may have left the table in only some shards.
             let rows = if_table_exists(self.account.table_rows(self.keyspace().name, &part).await)?
                 .unwrap_or_default();
             facts.filled_shards.extend(
@@ -190,7 +190,7 @@ impl<'a> Inspector<'a> {
         Ok(facts)
     }
 
-    /// ALTER TABLE for each lookup table that lacks the types of this table's columns, and whether a router has made that one.
+    /// An ALTER TABLE for each lookup table whose types differ from this table's, and whether a router created it.
     pub async fn lookup_changes(&self, table: &[u8]) -> Result<Vec<(Vec<u8>, bool)>, Failure> {
         let (keyspace, mut all) = (self.keyspace(), Vec::new());
         let entry = keyspace.vschema.and_then(|it| it.table(table));
@@ -235,7 +235,7 @@ impl<'a> Inspector<'a> {
         ))
     }
 
-    /// Takes the shards out of `order` that have run the statement before. They would add its unnamed keys a second time.
+    /// Removes the shards that have already run the statement from `order`. They would add its unnamed keys again.
     pub async fn skip_finished_shards(
         &self,
         changes: &Changes,
@@ -250,7 +250,7 @@ impl<'a> Inspector<'a> {
         };
         let old = self.key_names(*last, table).await?;
         let mut finished = 0;
-        // Shards run it in the same order each time, so those that have finished come first.
+        // Shards run the statement in the same order each time, so those that have finished come first.
         while order[finished] != *last
             && self
                 .key_names(order[finished], table)

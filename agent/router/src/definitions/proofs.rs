@@ -9,7 +9,7 @@ use super::Inspector;
 use crate::backend::Failure;
 use crate::backend::own_account::{if_table_exists, number};
 
-/// The rows of each shard whose keys are read. With another hash function than they were written by, nearly all are in the wrong shard.
+/// How many rows per shard are sampled. If the hash function has changed, nearly all are in the wrong shard.
 pub(super) const SAMPLE_ROWS: usize = 1_000;
 
 impl Inspector<'_> {
@@ -34,7 +34,7 @@ impl Inspector<'_> {
         (self.keyspace().owners)(id, &id.next())
     }
 
-    /// `reads_last`: also the row with the largest key, which may take a scan of the table.
+    /// Whether sampled rows are in the right shards. `reads_last` adds the largest key, which may need a table scan.
     pub(super) async fn are_placed(
         &self,
         facts: &TableFacts,
@@ -42,7 +42,7 @@ impl Inspector<'_> {
         is_primary: bool,
         reads_last: bool,
     ) -> Result<bool, Failure> {
-        // A function that keeps the order of keys may agree with all of the first rows, and not with the last.
+        // An order-preserving vindex may place all of the first rows correctly, but not the last.
         let first = String::from_utf8_lossy(&quoted(vindex.columns[0].as_bytes())).into_owned();
         let orders = [
             format!("LIMIT {SAMPLE_ROWS}"),
@@ -57,7 +57,7 @@ impl Inspector<'_> {
                         Proof::sample_query(vindex, facts, &shard.schema, order),
                     )
                     .await?;
-                // Nobody looks for a row by NULL.
+                // Queries never find a row by NULL, so such rows are skipped for a secondary vindex.
                 let mut keyed = rows
                     .iter()
                     .filter(|it| is_primary || it.iter().all(Option::is_some));
@@ -95,7 +95,7 @@ impl Inspector<'_> {
         Ok(true)
     }
 
-    /// A lookup that the table owns must have exactly its values. One that it shares must have at least as many.
+    /// Whether the lookup is complete: an owned one needs exactly the table's values, a shared one at least as many.
     async fn are_looked_up(
         &self,
         facts: &TableFacts,
@@ -119,7 +119,7 @@ impl Inspector<'_> {
             )
             .await;
         let Some(found) = if_table_exists(found)?.filter(|it| it.0 > 0) else {
-            // The table's rows may all have NULL there, which is quicker to see than to count them.
+            // An empty lookup is correct if all rows have NULL in its columns, which is quicker to check than a count.
             return self.has_no_values(facts, vindex).await;
         };
         let primary = entry

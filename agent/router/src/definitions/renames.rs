@@ -9,14 +9,14 @@ use vt_vschema::{CompiledKeyspace, CompiledTable};
 use super::{Inspector, refusal};
 use crate::backend::Failure;
 
-/// ALTER VSCHEMA statements around the DDL. No step leaves a moment in which a write would hide a row.
+/// The ALTER VSCHEMA statements to run around the DDL, ordered so that no write can ever hide a row.
 #[derive(Debug, Default)]
 pub struct Renaming {
     pub before: Vec<String>,
     pub after: Vec<String>,
-    /// In place of `after` if no shard has renamed anything.
+    /// Run instead of `after` if no shard has renamed anything.
     pub undo: Vec<String>,
-    /// Owners of lookups that an empty table replaces.
+    /// The tables that own lookups and are replaced by an empty table.
     pub emptied: Vec<Vec<u8>>,
 }
 
@@ -42,7 +42,7 @@ impl Inspector<'_> {
             match taken {
                 None if own.is_none() => {}
                 None => {
-                    // The entry would hold for the table that has the name now, too.
+                    // The new vschema entry would also apply to a table that currently has the name.
                     let present = self.facts(to).await?;
                     if !present.columns.is_empty() && changes.renames.iter().all(|it| it.0 != *to) {
                         // The server refuses the whole statement.

@@ -13,13 +13,13 @@ use vt_vschema::CompiledKeyspace;
 use super::{Inspector, refusal};
 use crate::backend::Failure;
 
-/// For all searches for duplicates in one check. The coordinator waits longer.
+/// The time limit for all duplicate searches of one check. The coordinator's timeout is longer.
 pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(45);
-/// The router compares the keys of several replica sets in its memory.
+/// The most key hashes that the router compares in memory across replica sets.
 const HASHES_MAX: usize = 500_000;
 const TIMED_OUT: u16 = 3024;
 
-/// An expression that is equal for equal keys, and NULL if a part is. None: a column is new.
+/// A SQL expression that is equal for equal keys, and NULL if any part is NULL. `None` if a column is new.
 fn key_hash(facts: &TableFacts, key: &[KeyPart]) -> Option<String> {
     let part = |it: &KeyPart| {
         let (column, name) = (facts.column(&it.column)?, quoted_name(&it.column));
@@ -30,7 +30,7 @@ fn key_hash(facts: &TableFacts, key: &[KeyPart]) -> Option<String> {
             ColumnKind::Float => format!("{value} + 0e0"),
             _ if column.definition.starts_with("timestamp") => format!("UNIX_TIMESTAMP({value})"),
             _ if column.collation.is_empty() => value,
-            // Only these collations count spaces at the end.
+            // Only the 0900 collations treat trailing spaces as significant.
             _ if column.collation.contains("_0900_") => format!("WEIGHT_STRING({value})"),
             _ => format!("WEIGHT_STRING(RTRIM({value}))"),
         };
@@ -59,7 +59,7 @@ impl Inspector<'_> {
         Ok(!self.catalog_at(shard, sql).await?.is_empty())
     }
 
-    /// Whether the table in some shard meets the conditions.
+    /// Whether the table meets the conditions of `divergence` in any shard.
     pub async fn would_diverge(&self, divergence: &Divergence) -> Result<bool, Failure> {
         'shards: for shard in self.keyspace().shards {
             for query in divergence.table_queries(&shard.schema) {
@@ -78,14 +78,14 @@ impl Inspector<'_> {
         Ok(false)
     }
 
-    /// For a statement that agents or workflows run in each shard. Returns warnings.
+    /// Checks a statement that agents or workflows run in each shard against the rows. Returns warnings.
     pub(super) async fn check_rows(
         &self,
         sql: &str,
         vschema: &CompiledKeyspace,
         deadline: Instant,
     ) -> Result<Vec<String>, Failure> {
-        // The agents refuse it too, but only in the shards that have rows.
+        // The agents refuse such DDL too, but only in the shards that have rows.
         for divergence in Divergence::find(sql, &LexOptions::default()) {
             if divergence.session_query().is_none() && self.would_diverge(&divergence).await? {
                 return Err(refusal(divergence.refusal()));
@@ -128,7 +128,7 @@ impl Inspector<'_> {
         Ok(warnings)
     }
 
-    /// None: the table is too large to tell.
+    /// Whether two rows have the same key hash. `None` if the table is too large to tell.
     async fn has_duplicate(
         &self,
         facts: &TableFacts,

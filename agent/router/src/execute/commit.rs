@@ -53,14 +53,14 @@ impl Executor<'_> {
             started,
         );
         let (summary, is_committed) = result?;
-        // Further statements would take the place of the errors and warnings that the client may ask for.
+        // Skip the cleanup if the client may ask for errors or warnings, which further statements would overwrite.
         if is_committed && summary.error.is_none() && summary.warnings == 0 {
             self.delete_leftovers().await;
         }
         Ok(answer)
     }
 
-    /// Commits without an answer to the client.
+    /// Commits without sending a response to the client.
     pub async fn commit_silently(&mut self) -> Result<(), Failure> {
         let mut request = self.request_for(&self.here(COMMIT))?;
         let started = self.admit(&mut request, QueryKind::write)?;
@@ -127,7 +127,7 @@ impl Executor<'_> {
         Ok(answer)
     }
 
-    /// Deletes the lookup rows of deleted rows. The client hears of no failure, because a lookup row that stays does no harm.
+    /// Deletes the lookup rows of deleted rows. Failures are not reported, because a leftover lookup row is harmless.
     pub(super) async fn delete_leftovers(&mut self) {
         let Some(leftovers) = self.transaction.take_leftovers(self.state) else {
             return;

@@ -31,27 +31,27 @@ use crate::definitions::announce_ddl;
 use crate::error::RouterError;
 use crate::state::State;
 
-/// A definition, as each shard takes it.
+/// A DDL statement, rewritten for each shard.
 #[derive(Debug)]
 pub struct Ddl {
     keyspace: String,
     pub(super) statements: Vec<ServerStatement>,
-    /// Errors that say that a shard has it already.
+    /// The error codes which mean that a shard has already applied the DDL.
     done: Vec<ErrorCode>,
-    /// The answer is the sum of the shards' rows.
+    /// Whether the statement returns rows, which are summed over the shards.
     pub(super) has_rows: bool,
     commits: bool,
-    /// The reference tables.
+    /// The names of the keyspace's reference tables.
     copied: Vec<Vec<u8>>,
     names: Rc<Names>,
-    /// None: it changes no table, or the session has chosen shards.
+    /// `None` if the DDL changes no table, or the session targets specific shards.
     tables: Option<TableDdl>,
 }
 
-/// What the first shard that had something to do has answered.
+/// The response of the first shard that had not yet applied the DDL.
 struct Defined {
     answer: Vec<u8>,
-    /// Its warnings, and the affected rows of all shards. None: the answer is an error, and no shard has changed.
+    /// That shard's warnings, and the affected rows of all shards. `None` if it failed and no shard has changed.
     changes: Option<Changes>,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct DdlRun<'e, 'a> {
 }
 
 impl DdlPlanner<'_> {
-    /// SHOW TABLE STATUS, as each shard takes it. None: it is another statement.
+    /// Rewrites SHOW TABLE STATUS for each shard. `None` for any other statement.
     pub(super) fn table_status(
         &self,
         catalog: &StatementCatalog,
@@ -122,7 +122,7 @@ impl DdlPlanner<'_> {
         }))
     }
 
-    /// Reads a definition that was sent to a sharded keyspace.
+    /// Parses DDL for a sharded keyspace, and rewrites it for each shard.
     pub(super) fn define(
         &self,
         catalog: &StatementCatalog,
@@ -137,7 +137,7 @@ impl DdlPlanner<'_> {
         let home = catalog.home().ok_or_else(several)?;
         let read = Definition::read(sql, &self.state.common.lex, home.keyspace, home.vschema);
         let definition = read.map_err(RouterError::OverShards)?;
-        // Each shard would look such a table up in its own schema.
+        // Each shard would resolve an unqualified table in its own schema, not in the session's database.
         if definition.has_unqualified_table && home.keyspace != self.state.database_name() {
             return Err(match self.state.common.database {
                 Some(_) => several(),
@@ -181,7 +181,7 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// Runs DDL that the router has written as a client would.
+/// Runs DDL that the router has generated, as if a client had sent it.
 pub async fn run_own_ddl(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), Failure> {
     let analysis = analyse(sql, &executor.state.common.lex)?;
     let catalog = executor
@@ -198,7 +198,7 @@ pub async fn run_own_ddl(executor: &mut Executor<'_>, sql: &[u8]) -> Result<(), 
 }
 
 impl DdlRun<'_, '_> {
-    /// What some shards have already is no error, so that sending it again finishes a broken run.
+    /// Runs DDL in all shards. One that has already applied it is no error, so resending finishes an interrupted run.
     pub(super) async fn run(&mut self, sequence: u8) -> Result<Reply, Failure> {
         let ddl = self.ddl;
         if let Some(first) = ddl.statements.first().filter(|_| ddl.commits) {
@@ -215,7 +215,7 @@ impl DdlRun<'_, '_> {
         if !ddl.has_rows {
             self.executor.worker.catalog.forget(&ddl.keyspace);
         }
-        // Temporary tables commit nothing.
+        // DDL on temporary tables does not commit, and is not announced.
         if ddl.commits && !ddl.has_rows {
             announce_ddl(self.executor.shared).await;
         }
@@ -227,7 +227,7 @@ impl DdlRun<'_, '_> {
         })
     }
 
-    /// Runs it in the shards with these indexes.
+    /// Runs the DDL in the shards with these indexes, one after another.
     async fn define_in_turn(&mut self, order: Vec<usize>) -> Result<Defined, Failure> {
         let (ddl, mut defined, mut known) = (self.ddl, None, None);
         let mut count = ddl.statements.len() - order.len();
@@ -312,7 +312,7 @@ impl DdlRun<'_, '_> {
     }
 }
 
-/// A warning of the router's own.
+/// Builds a warning that the router itself raises.
 pub fn warning(text: &str) -> Changes {
     let row = [
         "Warning",
@@ -327,7 +327,7 @@ fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
         .vschema
         .tables()
         .filter(|(_, it)| matches!(it.kind, TableKind::Reference { .. }));
-    // Also as the servers list them.
+    // Include each name also in the letter case in which the servers list it.
     let case = home.vschema.name_case.unwrap_or_default();
     let listed = |name| case.key(&String::from_utf8_lossy(name)).into_bytes();
     references
@@ -335,7 +335,7 @@ fn copied(home: &Home<'_>) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Says where it stands, with the server's own error.
+/// The error for DDL that failed partway: how many shards have applied it, and the server's own error.
 fn partly(answer: &[u8], code: ErrorCode, count: usize, ddl: &Ddl) -> RouterError {
     let payload = answer.get(HEADER_LENGTH..).unwrap_or_default();
     let error = ErrPacket::parse(payload);

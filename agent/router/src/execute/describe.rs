@@ -23,7 +23,7 @@ pub struct Describer<'e, 'a> {
 }
 
 impl Describer<'_, '_> {
-    /// The statement as one shard can prepare it. `None`: it names no table of a shard.
+    /// Rewrites the statement so that one shard can prepare it. `None` if it names no table in a shard.
     pub async fn shape(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -84,7 +84,7 @@ impl Describer<'_, '_> {
         Ok(planned)
     }
 
-    /// None: the servers' own definitions are the best there are.
+    /// The original column definitions for a query. `None` if those that the servers send cannot be improved.
     async fn origins(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -118,7 +118,7 @@ impl Describer<'_, '_> {
         }
         let answer = match self.executor.prepare_only(&text).await {
             Ok(answer) => answer,
-            // The query itself tells what is wrong with it.
+            // Ignore the error: running the query itself will report it.
             Err(Failure::Answer(RouterError::OfServer { code, .. }))
                 if ![LOCK_DEADLOCK, QUERY_INTERRUPTED].contains(&code) =>
             {

@@ -14,15 +14,15 @@ use crate::catalog::{StatementCatalog, is_open};
 use crate::error::RouterError;
 use crate::state::{Role, State, Timer};
 
-/// They end with the command.
+/// The limits of the current command.
 pub(super) struct Limits {
     directives: Directives,
-    /// The replica sets that a query does without.
+    /// The replica sets that the query skips.
     left_out: Vec<Rc<ReplicaSetName>>,
 }
 
 impl Context {
-    /// Reads the directives of a query and starts its clock, once for all its parts. No client can raise the router's own limit.
+    /// Reads a query's directives and starts its timer, once for all parts. A client cannot raise the router's limit.
     pub fn begin_limits(
         &mut self,
         worker: &Worker,
@@ -57,7 +57,7 @@ impl Context {
         Ok(())
     }
 
-    /// Tells the planner how far the statement may go.
+    /// Passes the statement's limits on scatters and fetched bytes to the planner.
     pub(super) fn limit_plan(
         &self,
         worker: &Worker,
@@ -68,7 +68,7 @@ impl Context {
         let directives = self.limits.as_ref().map(|it| &it.directives);
         catalog.may_scatter = !state.common.variables.no_scatter(&worker.reads)
             || directives.is_some_and(|it| it.allow_scatter);
-        // Fetched rows travel inside one statement, so nothing lifts the limit of a packet.
+        // Fetched rows are sent inside one statement, so no directive can lift the packet size limit.
         let (usual, packet) = (shared.shipped_bytes_max, shared.packet_length_max);
         catalog.shipped_bytes_max = match directives.is_some_and(|it| it.ignore_max_memory_rows) {
             true => usual.max(packet),
@@ -100,7 +100,7 @@ impl Context {
         }
     }
 
-    /// A warning for each replica set that the answer lacks.
+    /// Adds a warning for each replica set whose rows are missing from the result.
     pub(super) fn warn_of_left_out(&self, diagnostics: &mut Diagnostics) {
         for set in self.limits.iter().flat_map(|it| &it.left_out) {
             diagnostics.add("Warning", &RouterError::LeftOut(set.to_string()));

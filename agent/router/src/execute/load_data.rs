@@ -19,7 +19,7 @@ use crate::backend::sink::write_within;
 use crate::catalog::StatementCatalog;
 use crate::error::RouterError;
 
-/// So much of the file becomes one INSERT.
+/// This many bytes of the file become one INSERT.
 const BATCH_BYTES: usize = 1 << 20;
 /// MySQL's ER_CLIENT_LOCAL_FILES_DISABLED.
 const LOCAL_FILES_DISABLED: u16 = 3948;
@@ -29,9 +29,9 @@ struct Upload {
     load: LoadData,
     bytes: Vec<u8>,
     is_complete: bool,
-    /// An empty packet that follows a full one only ends that packet.
+    /// Whether the last packet had the maximum length. An empty packet after it does not end the file.
     was_full: bool,
-    /// That of the packet that follows.
+    /// The sequence id of the next packet.
     sequence: u8,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn load_data(
     let done = executor
         .at_one_time(async |it| upload.store_atomically(it).await)
         .await;
-    // A client reads no answer before it has sent all of its file.
+    // The client reads no response until it has sent the whole file, so discard the rest.
     while !upload.is_complete && !matches!(done, Err(Failure::Client(_))) {
         upload.bytes.clear();
         upload.receive(executor).await?;
@@ -138,7 +138,7 @@ impl Upload {
     async fn store(&mut self, executor: &mut Executor<'_>) -> Result<Changes, Failure> {
         let (mut total, mut rows_before) = (Changes::default(), 0);
         while !self.is_complete {
-            // What is left is the start of a line. Each attempt at a long line gets twice as much.
+            // The remaining bytes are an incomplete line. Each attempt to parse a long line reads twice as much.
             let wanted = BATCH_BYTES.max(2 * self.bytes.len());
             let limit = executor.shared.packet_length_max;
             if self.bytes.len() > limit {
@@ -160,7 +160,7 @@ impl Upload {
         Ok(total)
     }
 
-    /// Adds one packet of the file.
+    /// Receives one packet of the file.
     async fn receive(&mut self, executor: &mut Executor<'_>) -> Result<(), Failure> {
         loop {
             let input = executor.client.input();
@@ -186,7 +186,7 @@ impl Upload {
     }
 }
 
-/// Those of a server for lines with too few or too many fields.
+/// The warnings that MySQL gives for lines with too few or too many fields.
 fn warnings(batch: &Batch, rows_before: u64) -> Changes {
     let short = batch
         .short_rows

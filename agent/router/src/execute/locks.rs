@@ -83,11 +83,11 @@ impl ConsistentSnapshot<'_, '_> {
             && chosen_mode(&snapshot, self.executor.state, schemas) != Some(TransactionMode::Multi)
             && targets.iter().all(|it| snapshot.commits_atomically(&it.1.replica_set))
             && matches!(self.executor.state.role(), Role::Primary | Role::Split)
-            // MySQL ignores WITH CONSISTENT SNAPSHOT then.
+            // Below REPEATABLE READ, MySQL ignores WITH CONSISTENT SNAPSHOT.
             && !self.executor.transaction.is_below_repeatable_read(self.executor.state)
     }
 
-    /// Without gates, a replica set that has no primary joins when it is first used, as in any transaction.
+    /// Begins the transaction on all replica sets. If no gates are needed, one without a primary joins on first use.
     async fn begin_everywhere(
         &mut self,
         catalog: &StatementCatalog,
@@ -108,13 +108,13 @@ impl ConsistentSnapshot<'_, '_> {
         self.executor.require(&first).await?;
         let targets = Vec::from_iter(targets.into_iter().map(|it| it.1));
         let done = self.join_all(targets, needs_gates).await;
-        // The client hears that it has no transaction, so what has begun ends with this statement.
+        // The client gets an error and assumes no transaction, so whatever has begun must end with this statement.
         done.inspect_err(|_| {
             self.executor.transaction.set_implicit(true);
         })
     }
 
-    /// Before the first statement in a sharded keyspace: mysqldump begins its transaction before it selects one.
+    /// Reopens the snapshot before a sharded keyspace's first statement: mysqldump begins its transaction before USE.
     pub async fn reopen_snapshot(&mut self, catalog: &StatementCatalog) -> Result<(), Failure> {
         let targets = replica_sets(catalog);
         if !self.needs_gates(&targets) {
@@ -154,14 +154,14 @@ impl ConsistentSnapshot<'_, '_> {
     }
 }
 
-/// One shard of each.
+/// The target of one shard on each replica set.
 fn replica_sets(catalog: &StatementCatalog) -> Vec<(usize, Target)> {
     let (mut targets, mut seen) = (catalog.targets(), BTreeSet::new());
     targets.retain(|it| seen.insert(it.0));
     targets
 }
 
-/// The same START TRANSACTION, whose snapshot opens with its first read.
+/// The same START TRANSACTION without WITH CONSISTENT SNAPSHOT, so that the first read opens the snapshot.
 fn without_snapshot(begin: &[u8], options: &LexOptions) -> &'static str {
     let has = |word: &[u8]| {
         Lexer::new(begin, options).any(|it| it.span.of(begin).eq_ignore_ascii_case(word))

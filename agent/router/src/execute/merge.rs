@@ -17,25 +17,25 @@ use crate::backend::{Failure, Request};
 use crate::error::RouterError;
 use crate::transaction::parallel::fill;
 
-/// A sort key begins with it, and has no other.
+/// The first byte of a sort key. It occurs nowhere else in the key.
 const KEY_MARK: u8 = b'|';
-/// A larger page goes to the client before its last row is known.
+/// A page larger than this is sent to the client before its last row is known.
 const HELD_BYTES_MAX: usize = 1 << 20;
 
 struct Merge<'a> {
     order: Option<&'a Merged>,
     capabilities: Capabilities,
     is_binary: bool,
-    /// As the first server described its columns.
+    /// The column definition packets of the first server that responded.
     head: Vec<Vec<u8>>,
-    /// Those that the client asked for.
+    /// The number of columns that the client asked for.
     columns: usize,
     last_key: Vec<u8>,
-    /// Up to the end of the page, with those before its offset.
+    /// The rows counted up to the end of the page, including those before its offset.
     rows: u64,
-    /// All other rows are dropped.
+    /// The rows to send. All others are dropped.
     page: Page,
-    /// Of the next packet to the client.
+    /// The sequence id of the next packet to the client.
     sequence: u8,
     out: Vec<u8>,
     /// Nothing has gone to the client yet, so the page can still be planned in another way.
@@ -121,7 +121,7 @@ impl RowSender<'_, '_> {
         });
         let mut diagnostics = match Box::pin(read).await {
             Ok(((), diagnostics)) => diagnostics,
-            // What is held back was never sent.
+            // The buffered packets were never sent, so the error can be the whole response.
             Err(Failure::Answer(error)) if !merge.out.is_empty() => {
                 return Err(Failure::Answer(error));
             }
@@ -141,7 +141,7 @@ impl RowSender<'_, '_> {
 }
 
 impl Merge<'_> {
-    /// Takes the rows whose place in the answer is known.
+    /// Takes the rows whose position in the result is already known.
     fn take(&mut self, all: &mut [Rows]) -> Result<(), RouterError> {
         for stream in all.iter_mut().filter(|it| !it.head.is_empty()) {
             self.take_head(std::mem::take(&mut stream.head))?;

@@ -21,7 +21,7 @@ const INFORMATION_SCHEMA: &str = "information_schema";
 #[derive(Debug)]
 pub struct MetadataQuery {
     pub(super) part: Part,
-    /// It asks about the statement before it, and so goes where that went.
+    /// Whether the query asks about the previous statement, and so must run on the same server.
     pub(super) follows_last: bool,
     names: Rc<Names>,
 }
@@ -79,7 +79,7 @@ impl MetadataQuery {
         Ok(statement)
     }
 
-    /// Returns the answer for the client.
+    /// Runs a metadata query, and returns the response for the client.
     pub(super) async fn run(
         &self,
         executor: &mut Executor<'_>,

@@ -19,7 +19,7 @@ use crate::transaction::concerns_lock;
 use crate::users::Needs;
 
 const SYNTAX_ERROR: u16 = 1064;
-/// Bytes of a client's word that a refusal quotes.
+/// The most bytes of a client's word that an error message quotes.
 const WORD_LENGTH_MAX: usize = 32;
 
 #[expect(
@@ -27,11 +27,11 @@ const WORD_LENGTH_MAX: usize = 32;
     reason = "a box would cost most statements an allocation"
 )]
 pub enum Planned {
-    /// It reads or changes rows, or names no table.
+    /// A statement that reads or changes rows, or names no table.
     Rows(Plan),
-    /// It asks about the keyspace, not for what is in it.
+    /// A query about the keyspace's metadata, not its rows.
     Metadata(MetadataQuery),
-    /// Each shard runs it for its own tables.
+    /// DDL, which each shard runs on its own tables.
     Ddl(Box<Ddl>),
 }
 
@@ -40,7 +40,7 @@ impl Planned {
         Self::Rows(Plan::of(route))
     }
 
-    /// The parts whose answers are the client's. A write of several steps has none.
+    /// The parts whose responses go to the client. A multi-step write has none.
     #[must_use]
     pub fn parts(&self) -> &[Part] {
         match self {
@@ -51,7 +51,7 @@ impl Planned {
     }
 }
 
-/// What means the same at each server, and changes no table.
+/// Whether a statement of this kind changes no table, and means the same on every server.
 pub(super) fn is_of_session(kind: &Kind) -> bool {
     matches!(
         kind,
@@ -78,7 +78,7 @@ pub(super) fn first_word(sql: &[u8], lex: &LexOptions) -> String {
     String::from_utf8_lossy(&word[..word.len().min(WORD_LENGTH_MAX)]).to_ascii_uppercase()
 }
 
-/// Names a statement that is not planned over shards, and what works instead.
+/// The error text for a statement that is unsupported over shards, with an alternative.
 fn unsupported(kind: &Kind, word: &str) -> String {
     if let Some(Refusal::Construct(what)) =
         Refusal::of_kind(kind).filter(|_| *kind != Kind::LockTables)
@@ -221,17 +221,17 @@ impl Executor<'_> {
         }
 
         variables::check_assignments(catalog, statement.traits, &mut plan)?;
-        // The router has a transaction to end, or a sequence's number to report.
+        // The router must answer itself if it has a transaction to end, or a generated id to report.
         let needs_router = writes && self.transaction.is_implicit() || plan.new_ids.is_some();
         plan.route = match plan.route {
-            // The answer needs a warning of the router's.
+            // The router has to add its own warning to the response.
             Route::One(part) if !catalog.left_out.is_empty() => Route::Appended(vec![part]),
-            // The router has a snapshot to end after the rows.
+            // The router has to end its snapshot transaction after the rows.
             Route::One(part) if !writes && self.transaction.is_implicit() => {
                 Route::Appended(vec![part])
             }
             Route::One(part) if needs_router => Route::Each(vec![part]),
-            // Its functions are checked each time.
+            // Do not cache the plan, because its stored functions are checked on every run.
             route if self.context.has_checked_functions => route,
             Route::One(part) if plan.fetches.is_empty() && plan.rows_expected.is_none() => {
                 let dialect = (&self.state.common.lex, self.state.modes());
@@ -243,7 +243,7 @@ impl Executor<'_> {
         Ok(plan)
     }
 
-    /// Tells the planner where the session's variables are. One that is about to get its first is bound to a connection now.
+    /// Tells the planner where the session's variables are. Pins a session to a connection before its first assignment.
     async fn bind_variables(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -263,7 +263,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// A query of `information_schema` may read tables of the keyspace besides.
+    /// Plans an `information_schema` query, which may also read tables of the keyspace.
     async fn plan_metadata(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -291,7 +291,7 @@ impl Executor<'_> {
         Ok(Planned::Metadata(query))
     }
 
-    /// Plans a statement that the router has written as a client would.
+    /// Plans a statement that the router has generated, as if a client had sent it.
     pub(super) async fn plan_inner(&mut self, sql: &[u8]) -> Result<Plan, Failure> {
         let analysis = analyse(sql, &self.state.common.lex)?;
         let Some(mut catalog) = self.catalog_for(&analysis) else {
@@ -333,7 +333,7 @@ impl Executor<'_> {
         catalog.table_user = user.filter(|it| it.has_table_grants()).cloned();
     }
 
-    /// Where a statement without tables goes.
+    /// The target for a statement without tables.
     pub(super) fn any_target(
         &self,
         catalog: &StatementCatalog,
@@ -341,7 +341,7 @@ impl Executor<'_> {
     ) -> Option<Target> {
         match analysis.traits.intersects(Traits::ASKS_BACK) {
             true => self.transaction.last_target(),
-            // Without a target it goes to the first shard, where all sessions have their locks.
+            // Without a target the statement goes to the first shard, where all sessions hold their GET_LOCK() locks.
             false if catalog.chosen.is_some() || concerns_lock(analysis.traits) => None,
             false => self.state.lease_target().or_else(|| {
                 let shard =

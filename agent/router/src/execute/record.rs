@@ -77,7 +77,7 @@ fn end_span(
     sampler.tracing.outlet.put(*span);
 }
 
-/// Also logs a slow or sampled statement, as its digest: literals do not belong in a log.
+/// Records a statement's outcome. A slow or sampled one is also logged, as its digest: literals must not be logged.
 pub fn record_digest(worker: &Worker, state: &State, digest: DigestId, outcome: DigestSample) {
     worker.digests.record(digest, outcome);
     let Some(line) = worker.statement_log.admit(outcome.elapsed, Instant::now()) else {

@@ -22,10 +22,10 @@ use crate::state::{Database, Prepared};
 pub const COM_STMT_PREPARE: u8 = 0x16;
 const COM_STMT_EXECUTE: u8 = 0x17;
 
-/// A statement as one server gets it.
+/// A statement rewritten for one server.
 #[derive(Debug, Clone)]
 pub struct ServerStatement {
-    /// `None`: wherever the session is.
+    /// `None` means the session's current server.
     pub target: Option<Target>,
     pub sql: Vec<u8>,
 }
@@ -48,7 +48,7 @@ impl Executor<'_> {
     }
 
     pub(super) fn request_for(&self, statement: &ServerStatement) -> Result<Request, RouterError> {
-        // A server ends the connection for such a packet, which would look like the loss of a primary.
+        // MySQL closes the connection on an oversized packet, which would look like the loss of a primary.
         let limit = self.shared.packet_length_max;
         if statement.sql.len() >= limit {
             return Err(RouterError::ShardStatementTooLong(limit));
@@ -61,7 +61,7 @@ impl Executor<'_> {
         Ok(request)
     }
 
-    /// For binary rows the statement is prepared and executed at once, and the caller closes it.
+    /// Builds a request. With `is_binary` the statement is prepared and executed, and the caller must close it.
     pub fn request_in(
         &mut self,
         statement: &ServerStatement,
@@ -76,7 +76,7 @@ impl Executor<'_> {
         put_packet(&mut wire, 0, &[&[COM_STMT_PREPARE], sql].concat());
         let prepared = Prepared::new(&wire, self.state.common.lex);
         self.state.statements.insert(id, prepared);
-        // No cursor, once, no values.
+        // COM_STMT_EXECUTE with no cursor, one iteration and no parameters.
         let execute = [&[COM_STMT_EXECUTE][..], &id.to_le_bytes(), &[0, 1, 0, 0, 0]].concat();
         request.wire.clear();
         put_packet(&mut request.wire, 0, &execute);
@@ -95,7 +95,7 @@ impl Executor<'_> {
         Ok((summary, answer))
     }
 
-    /// Runs a statement and keeps its answer, which may be an error.
+    /// Runs a statement and returns its buffered response, which may be an error packet.
     pub(super) async fn ask(
         &mut self,
         statement: &ServerStatement,
@@ -108,7 +108,7 @@ impl Executor<'_> {
         self.run_kept(&mut request, kind).await
     }
 
-    /// The same where a server's error is a failure.
+    /// Like `ask`, but an error from the server becomes a `Failure`.
     pub(super) async fn require(
         &mut self,
         statement: &ServerStatement,
@@ -116,7 +116,7 @@ impl Executor<'_> {
         without_error(self.ask(statement).await?)
     }
 
-    /// The rows that answer a query of the router's own.
+    /// Runs one of the router's own queries and parses its result.
     pub async fn result_of(&mut self, statement: &ServerStatement) -> Result<TextResult, Failure> {
         self.state.check_interrupt()?;
         let (_, answer) = self.require(statement).await?;
@@ -124,7 +124,7 @@ impl Executor<'_> {
         Ok(TextResult::parse(&answer, capabilities).map_err(RouterError::from)?)
     }
 
-    /// Has a server prepare a statement, which is closed again. Returns its answer, unless that is an error.
+    /// Prepares a statement on a server and closes it again. Returns the response, or fails with the server's error.
     pub async fn prepare_only(&mut self, text: &ServerStatement) -> Result<Vec<u8>, Failure> {
         let mut request = self.request_in(text, true)?;
         let id = request.execution().ok_or(Refusal::Confused)?;
@@ -136,7 +136,7 @@ impl Executor<'_> {
         Ok(without_error(result?)?.1)
     }
 
-    /// Runs queries at their replica sets at the same time, while `read` takes their rows.
+    /// Runs queries on their replica sets in parallel, while `read` consumes their rows.
     pub(super) async fn read_in_parallel<T>(
         &mut self,
         requests: Vec<Request>,
@@ -162,7 +162,7 @@ impl Executor<'_> {
     }
 }
 
-/// Where the unsharded keyspaces are that a statement names. That may be another replica set than the open transaction's.
+/// The target for the unsharded keyspaces that a statement names. It may differ from the open transaction's.
 pub(super) fn unsharded_target(worker: &Worker, named: &[String]) -> Option<Target> {
     let snapshot = worker.topology.load();
     let mut shards = named

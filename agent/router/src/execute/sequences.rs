@@ -16,7 +16,7 @@ use crate::backend::{Failure, Worker};
 use crate::catalog::sequences::{Block, Counter, History, lease};
 use crate::error::RouterError;
 
-/// After so long a session asks the server itself, and does not wait for the one before it.
+/// After waiting this long for another session's request, a session queries the server itself.
 const TURN_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The sequences and counters, as one session uses them.
@@ -32,7 +32,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         Self { worker, executor }
     }
 
-    /// The first of so many numbers.
+    /// Reserves `count` consecutive ids from the sequence, and returns the first.
     pub(super) async fn numbers(
         &mut self,
         sequence: &Sequence,
@@ -60,7 +60,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
             if History::of(&self.worker.topology.load(), &sequence.keyspace).restores
                 != history.restores
             {
-                // The UPDATE has waited through a restore, so the sequence is not raised yet.
+                // A restore happened while the UPDATE waited, so the sequence must be raised first.
                 continue;
             }
             counter.keep(Block {
@@ -112,7 +112,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         Ok(())
     }
 
-    /// Afterwards the sequence gives only numbers above `id`. Another router may still have lower ones of an explicit sequence, for a lease.
+    /// Raises the sequence above `id`. If it is explicit, other routers may use lower ids until their lease ends.
     pub(super) async fn raise_above(
         &mut self,
         sequence: &Sequence,
@@ -165,7 +165,7 @@ impl<'e, 'a> Sequences<'e, 'a> {
         Ok(())
     }
 
-    /// After another table has got this name: the counter that the name had may be behind its rows.
+    /// Raises a name's counter after another table was renamed to it, since it may be behind that table's rows.
     pub(super) async fn follow_renamed(&self, sequence: &Sequence) -> Result<(), Failure> {
         self.counter_row(sequence)?.follow_rows(true).await?;
         self.worker.catalog.sequences.of(sequence).forget();
@@ -184,13 +184,13 @@ impl<'e, 'a> Sequences<'e, 'a> {
         }
     }
 
-    /// After a table was emptied or created: its counter begins where those of its shards are.
+    /// Resets a table's counter to the shards' own counters, after the table was emptied or created.
     pub(super) async fn reset_counter(&mut self, sequence: &Sequence) -> Result<(), Failure> {
         let table = self.counter_row(sequence)?;
         if table.delete().await? {
             self.worker.catalog.sequences.of(sequence).forget();
             sleep(lease(sequence.kind)).await;
-            // Meanwhile other routers may have stored ids by what they knew of the old counter.
+            // Meanwhile other routers may have stored ids based on their cached state of the old counter.
             table.follow_rows(true).await?;
         }
         Ok(())

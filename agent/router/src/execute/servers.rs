@@ -28,7 +28,7 @@ use crate::state::State;
 use crate::transaction::parallel::fill;
 
 const WIDE_CHARSETS: [&[u8]; 3] = [b"ucs2", b"utf16", b"utf32"];
-/// A side connection queues behind an ALTER TABLE that waits for the session's own transaction. No server sees that as a deadlock.
+/// A side connection could queue behind an ALTER that waits for this session: a deadlock that MySQL cannot see.
 const SHORT_LOCK_WAIT: &[u8] = b"SET_VAR(lock_wait_timeout = 1)";
 
 impl Servers for Executor<'_> {
@@ -58,7 +58,7 @@ impl Servers for Executor<'_> {
     }
 
     async fn query_catalog(&mut self, shard: &Shard, sql: String) -> Result<Vec<Row>, Failure> {
-        // A server would hide from this user the foreign keys of other tables, on which plans depend.
+        // MySQL would hide other tables' foreign keys from a user with table grants, but plans depend on them.
         let user = self.state.known_user();
         if user.is_some_and(|it| it.has_table_grants()) {
             let part = Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql);
@@ -143,7 +143,7 @@ impl Servers for Executor<'_> {
         sequence: &Sequence,
         id: u64,
     ) -> Result<(), Failure> {
-        // An UPDATE of several tables may be refused only by the server, and must not have used up a table's ids by then.
+        // Check rights first: a multi-table UPDATE that only the server refuses must not use up the table's ids.
         if let (Some(user), SequenceKind::Automatic) = (&catalog.table_user, sequence.kind) {
             let table = String::from_utf8_lossy(&sequence.table);
             let held = rights_on_any_spelling(user, &sequence.keyspace, &table);
@@ -208,7 +208,7 @@ impl Servers for Executor<'_> {
         let request = self.request_for(&statement)?;
         let mut streams = Streams::default();
         let feed = streams.add(self.state.shared_capabilities());
-        // It owns the streams: if it fails, the rest of the answer is dropped instead of waiting for it.
+        // This future owns the streams, so if it fails, the rest of the response is discarded and does not block.
         let reading = async move {
             while !streams.is_over() {
                 streams.fill().await?;
@@ -293,7 +293,7 @@ impl Servers for Executor<'_> {
         read.map(drop)
     }
 
-    /// With a wide connection character set, MySQL 8.0 stores the dates that arrive from another server as 0000-00-00.
+    /// Refuses to transfer dates under a wide connection character set: MySQL 8.0 would store them as 0000-00-00.
     async fn check_receiver(&mut self, part: &Part, fetches: &[Fetch]) -> Result<(), Failure> {
         let collation = self.state.setting(b"collation_connection");
         let charset = collation.or(self.state.setting(b"character_set_connection"));
@@ -359,7 +359,7 @@ impl Executor<'_> {
             None => {
                 let named =
                     unsharded_target(self.worker, &analyse(&sql, &self.state.common.lex)?.schemas);
-                // It may read the session's variables.
+                // Prefer the session's own connection, because the query may read its variables.
                 named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
             }
         };
@@ -370,7 +370,7 @@ impl Executor<'_> {
         Ok(ServerStatement { target, sql })
     }
 
-    /// Runs a query whose rows go to `feed`. A server's error is a failure.
+    /// Runs a query and sends its rows to `feed`. An error from the server becomes a `Failure`.
     async fn run_into(&mut self, mut request: Request, mut feed: Feed) -> Result<Summary, Failure> {
         let kind = match request.is_read_only {
             true => QueryKind::read,
@@ -378,7 +378,7 @@ impl Executor<'_> {
         };
         let result = self.run(&mut request, kind, Goal::Stream(&mut feed)).await;
         match (result, feed.error.take()) {
-            // The client has got none of its packets.
+            // The client has received no packets of this response.
             (Err(Failure::AnswerAfterPart(error, _)), _) | (Ok(_), Some(error)) => {
                 Err(Failure::Answer(error))
             }
@@ -386,7 +386,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Lists a query of the planner for VEXPLAIN QUERIES.
+    /// Records one of the planner's queries for VEXPLAIN QUERIES.
     fn note_query(&mut self, part: Option<&Part>, sql: Vec<u8>, rows: u64, started: Instant) {
         let Some(part) = part.filter(|_| self.context.steps.is_some()) else {
             return;
@@ -399,7 +399,7 @@ impl Executor<'_> {
         self.note_step(kind, &sent, rows, started.elapsed());
     }
 
-    /// Does nothing outside VEXPLAIN QUERIES.
+    /// Records a step. Does nothing outside VEXPLAIN QUERIES.
     pub(super) fn note_step(
         &mut self,
         kind: &'static str,
@@ -430,13 +430,13 @@ impl Executor<'_> {
     }
 }
 
-/// No query can overrule this setting.
+/// Whether the session hides generated invisible primary keys, which no query can override.
 fn hides_columns(state: &State) -> bool {
     let name = b"show_gipk_in_create_table_and_information_schema";
     state.has_setting(name, b"OFF")
 }
 
-/// Gives the first SELECT of a text that the planner has written an optimizer hint. A server reads only one comment of hints there.
+/// Adds an optimizer hint to the first SELECT. It joins an existing hint comment, because MySQL reads only one.
 fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
     const SELECT: &[u8] = b"SELECT";
     let Some(at) = sql.windows(SELECT.len()).position(|it| it == SELECT) else {
@@ -449,7 +449,7 @@ fn with_hint(sql: Vec<u8>, hint: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The numbers in `Rows matched: 2  Changed: 1`.
+/// Parses the numbers in `Rows matched: 2  Changed: 1`.
 fn matched_and_changed(answer: &[u8]) -> Option<(u64, u64)> {
     let text = String::from_utf8_lossy(answer);
     let mut words = text.split_once("Rows matched: ")?.1.split_whitespace();

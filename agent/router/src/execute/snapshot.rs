@@ -13,13 +13,13 @@ use crate::backend::sink::{KEPT_LENGTH_MAX, write_within};
 use crate::catalog::StatementCatalog;
 use crate::transaction::parallel::fill;
 
-/// What became of a query whose answer is right only if it fills its page.
+/// The outcome of a query whose result is correct only if it fills its page.
 enum Attempt {
-    /// With the sequence id of the packet that ends it.
+    /// The page was sent. Holds the sequence id for the packet that ends it.
     Sent(Diagnostics, u8),
-    /// It has only so many rows.
+    /// The page is not full: it has only this many rows.
     Short(u64),
-    /// It is full, but was too large to hold back.
+    /// The page is full, but was too large to buffer.
     Dropped,
 }
 
@@ -35,7 +35,7 @@ impl Executor<'_> {
 
     pub(super) async fn open_snapshot(&mut self, first: Option<&Part>) -> Result<(), Failure> {
         let is_open = self.transaction.is_implicit() || self.state.is_in_transaction();
-        // Without autocommit the first read begins a transaction. A session with state may hold LOCK TABLES, which BEGIN would release.
+        // Without autocommit, the first read begins a transaction. BEGIN would end a pinned session's LOCK TABLES.
         if is_open || !self.state.is_autocommit() || self.state.pins.state {
             return Ok(());
         }
@@ -60,7 +60,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// After the last row of a query. Returns whether it had a transaction of the router's own.
+    /// Ends a query's snapshot after its last row. Returns whether the router had started the transaction.
     pub(super) async fn close_snapshot(&mut self) -> bool {
         if self.transaction.is_implicit() {
             self.state.stop_interrupts();
@@ -71,8 +71,8 @@ impl Executor<'_> {
 }
 
 impl RowSender<'_, '_> {
-    /// Runs the plan, and further ones, for as long as their answers may be too short. Returns the reply if one was sent; otherwise
-    /// `plan` is one whose answer is right as it comes.
+    /// Runs a plan whose page may be too short, and replans until it is full. Returns the reply if one was sent;
+    /// otherwise `plan` is now a plan whose result is always correct.
     pub(super) async fn try_first_rows(
         &mut self,
         (catalog, sql): (&mut StatementCatalog, &[u8]),

@@ -1,5 +1,5 @@
-//! A name that a server resolves must not miss the vschema, or its table would count as one of the first shard alone.
-//! The two can differ in case and in character set.
+//! Ensures that a table name which MySQL resolves is also found in the vschema, despite differences in case or
+//! character set. Otherwise the table would be treated as existing only in the first shard.
 
 use vt_interpreter::Servers;
 use vt_planner::catalogue::Changes;
@@ -14,7 +14,7 @@ use crate::catalog::StatementCatalog;
 use crate::catalog::spelling::{NAME_CASE_QUERY, name_case_of};
 use crate::state::State;
 
-/// The vschema and the definitions of tables are in UTF-8, and the planner compares bytes.
+/// Refuses non-ASCII names in other character sets than UTF-8: the planner compares bytes with UTF-8 definitions.
 pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
     // In swe7, some ASCII bytes are other letters.
     if sql.is_ascii() && state.common.lex.charset != ClientCharset::Other {
@@ -39,7 +39,7 @@ pub fn check_name_charset(state: &State, sql: &[u8]) -> Result<(), Refusal> {
 }
 
 impl Executor<'_> {
-    /// How the keyspace's servers compare the names of tables. One of them is asked if that is not known yet.
+    /// Whether the keyspace's servers ignore the case of table names. Asks one of them if that is not cached.
     pub(super) async fn name_case(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -58,7 +58,7 @@ impl Executor<'_> {
         Ok(case)
     }
 
-    /// Before DDL, table maintenance and SHOW TABLE STATUS, whose tables the planner does not resolve.
+    /// Resolves table name case for DDL, table maintenance and SHOW TABLE STATUS, which the planner does not see.
     pub(super) async fn resolve_names(
         &mut self,
         catalog: &mut StatementCatalog,
@@ -73,7 +73,7 @@ impl Executor<'_> {
                 .key(&String::from_utf8_lossy(name))
                 .into_bytes()
         };
-        // A server may answer with these in lower case: in rows that are summed, or as the parents of foreign keys.
+        // A server may return these names in lower case: in rows that are summed, or as the parents of foreign keys.
         let mut listed = home
             .vschema
             .tables()
@@ -98,7 +98,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Routing rules compare names exactly, so another spelling would reach the table that a rule leads away from.
+    /// Checks for names that differ from a routing rule only in case. Rules match exactly, so these would bypass it.
     pub(super) async fn check_rule_spellings(
         &mut self,
         catalog: &mut StatementCatalog,

@@ -8,7 +8,7 @@ type Cell = Option<Vec<u8>>;
 /// The columns of SHOW TABLE STATUS that add up.
 pub(super) const SUMMED: [&[u8]; 4] = [b"Rows", b"Data_length", b"Index_length", b"Data_free"];
 
-/// Adds the answer of one more shard. The first column names the table.
+/// Adds one more shard's result to `sum`. The first column names the table.
 pub(super) fn add(sum: &mut TextResult, more: TextResult, is_copy: impl Fn(&Vec<Cell>) -> bool) {
     sum.columns = more.columns;
     let at = |name: &[u8]| sum.columns.iter().position(|it| it.name == name);

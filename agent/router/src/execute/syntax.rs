@@ -1,14 +1,14 @@
-//! MySQL commits nothing for a statement that it cannot parse. Where the router has to commit before it sends the statement,
-//! it lets a server parse it first.
+//! Syntax checks before an implicit commit. MySQL does not commit for a statement that it cannot parse, so when the
+//! router must commit before sending a statement, it has a server parse it first.
 
 use vt_sql::{LexOptions, cursor::Cursor};
 
-/// Errors of preparing a statement that has been parsed: about privileges (1044, 1142, 1143), about what exists (1049, 1050, 1054,
-/// 1146, 1305), and about prepared statements as such (1295, 1461). The statement itself meets them after its commit, or not at all.
+/// PREPARE errors which show that parsing succeeded: privileges (1044, 1142, 1143), missing or existing objects (1049,
+/// 1050, 1054, 1146, 1305), prepared statements (1295, 1461). A real run would commit before these.
 pub(super) const ERRORS_AFTER_PARSING: [u16; 10] =
     [1044, 1049, 1050, 1054, 1142, 1143, 1146, 1295, 1305, 1461];
 
-/// What drivers send all the time must not cost a round trip.
+/// Statements that drivers send constantly. They skip the syntax check, to save a round trip.
 const USUAL: [&str; 8] = [
     "COMMIT",
     "COMMIT WORK",
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_usual_statements_skip_the_server() {
+    fn only_exact_common_statements_skip_the_syntax_check() {
         let skips = |sql: &str| is_usual(sql.as_bytes(), &LexOptions::default());
         assert_eq!(
             ["/* app */ commit;", "set AUTOCOMMIT=1"].map(skips),

@@ -7,7 +7,7 @@ use vt_sql::{Kind, LexOptions, Lexer, Scope, Statement, TokenKind, Traits, splic
 use crate::catalog::StatementCatalog;
 use crate::pool::settings::CLOCK;
 
-/// `SET @a = (SELECT ..), @b = 1` as `SELECT (SELECT ..), 1 INTO @a, @b`, which the planner knows. None: it sets something else.
+/// Rewrites `SET @a = (SELECT ..), @b = 1` as `SELECT (SELECT ..), 1 INTO @a, @b`. `None` for any other SET.
 pub fn as_query(statement: &Statement, sql: &[u8]) -> Option<Vec<u8>> {
     let Kind::Set(assignments) = &statement.kind else {
         return None;
@@ -29,7 +29,7 @@ pub fn as_query(statement: &Statement, sql: &[u8]) -> Option<Vec<u8>> {
     )
 }
 
-/// Whether `SET timestamp` stops the clock or lets it run again. None: it is another statement.
+/// Whether `SET timestamp` fixes the session's clock (true) or releases it (false). `None` for other statements.
 pub fn sets_clock(statement: &Statement, sql: &[u8]) -> Option<bool> {
     let Kind::Set(all) = &statement.kind else {
         return None;
@@ -42,7 +42,7 @@ pub fn sets_clock(statement: &Statement, sql: &[u8]) -> Option<bool> {
     Some(value != b"0" && !value.eq_ignore_ascii_case(b"DEFAULT"))
 }
 
-/// The traits of CREATE TRIGGER leave out its body.
+/// Whether a CREATE TRIGGER uses a user variable. Its traits do not cover the trigger's body.
 pub fn has_variable_in_trigger(sql: &[u8], options: &LexOptions) -> bool {
     let mut tokens = Lexer::new(sql, options);
     tokens.any(|it| it.span.of(sql).eq_ignore_ascii_case(b"TRIGGER"))

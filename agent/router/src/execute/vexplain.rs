@@ -12,7 +12,7 @@ use crate::backend::Failure;
 use crate::catalog::StatementCatalog;
 use crate::transaction::parallel::fill;
 
-/// Later ones are not listed.
+/// The most steps that are listed.
 pub(super) const STEPS_MAX: usize = 1_000;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Explainer<'_, '_> {
         plan
     }
 
-    /// The rows of the answer are counted and dropped.
+    /// Runs a query and returns its steps. The result rows are counted and discarded.
     pub async fn run_for_steps(
         &mut self,
         catalog: &mut StatementCatalog,

@@ -14,9 +14,9 @@ use crate::error::RouterError;
 use crate::pool::settings::CLOCK;
 use crate::transaction::ROLLBACK;
 
-/// A statement that fails in one of its shards is rolled back to this.
+/// The savepoint to roll back to when a statement fails in one of its shards.
 const SAVEPOINT: &str = "`vitrail statement`";
-/// How often a transaction of the router's own is tried, if it is lost with its primary.
+/// How many times a transaction that the router started is tried, if it is lost with its primary.
 const ATTEMPTS: usize = 2;
 
 impl Executor<'_> {
@@ -46,7 +46,7 @@ impl Executor<'_> {
         let now = format!("{}.{:06}", now.as_secs(), now.subsec_micros());
         let before = Rc::clone(&self.state.common.settings);
         Rc::make_mut(&mut self.state.common.settings).insert(CLOCK.to_vec(), now.into_bytes());
-        // A connection that the session keeps gets the settings only when its place is looked up again.
+        // A pinned connection receives new settings only when its `Place` is resolved again.
         self.state.forget_places();
         let done = write(self).await;
         self.state.common.settings = before;
@@ -63,7 +63,7 @@ impl Executor<'_> {
             Some(StepKind::Part(part)) => Some(self.target_of(part)?),
             _ => None,
         };
-        // If planning has begun the transaction, the steps depend on rows that were read in it.
+        // If planning began the transaction, the steps depend on rows read in it, and cannot be retried.
         let may_repeat = !self.transaction.is_implicit();
         let mut attempt = 1;
         loop {
@@ -85,7 +85,7 @@ impl Executor<'_> {
         }
     }
 
-    /// After the transaction of a write has ended, or stays open as the client's.
+    /// Finishes a write, after its own transaction has ended or within the client's open one.
     pub(super) async fn finish_write(
         &mut self,
         done: Result<Changes, Failure>,
@@ -108,13 +108,13 @@ impl Executor<'_> {
     pub(super) async fn begin_implicit(&mut self, first: Option<&Target>) -> Result<bool, Failure> {
         if !self.transaction.is_implicit() && !self.state.is_in_transaction() {
             self.begin_at(first).await?;
-            // Without autocommit it is the client's, which this statement would begin.
+            // Without autocommit the transaction is the client's, since this statement would have begun it.
             self.transaction.set_implicit(self.state.is_autocommit());
         }
         Ok(self.transaction.is_implicit())
     }
 
-    /// Begins a transaction where its first part will run, unless the session is bound to a connection.
+    /// Begins a transaction on the server of the first part, unless the session is pinned to a connection.
     pub(super) async fn begin_at(&mut self, first: Option<&Target>) -> Result<(), Failure> {
         let mut begin = self.here("START TRANSACTION");
         if first.is_some() && !self.state.is_bound() {
@@ -123,7 +123,7 @@ impl Executor<'_> {
         self.require(&begin).await.map(drop)
     }
 
-    /// After a statement: leaves no transaction of the router's own behind. Returns whether there was one.
+    /// Ends any transaction that the router started for the statement. Returns whether there was one.
     pub async fn end_implicit(&mut self, has_failed: bool) -> bool {
         if !self.transaction.set_implicit(false) {
             return false;
@@ -140,7 +140,7 @@ impl Executor<'_> {
         true
     }
 
-    /// The caller rolls the transaction back if this fails.
+    /// Runs the steps and commits. The caller rolls the transaction back if this fails.
     pub(super) async fn run_and_commit(
         &mut self,
         steps: &[WriteStep],
@@ -152,7 +152,7 @@ impl Executor<'_> {
         Ok(changes)
     }
 
-    /// If a step fails, only this statement is undone.
+    /// Runs the steps in the client's transaction. If one fails, only this statement is undone.
     async fn run_in_clients_transaction(
         &mut self,
         steps: &[WriteStep],
@@ -170,12 +170,12 @@ impl Executor<'_> {
             .await
     }
 
-    /// Within the client's transaction.
+    /// Runs `write` in the client's transaction, and rolls back to a savepoint if it fails.
     pub(super) async fn undone_on_failure(
         &mut self,
         write: impl AsyncFnOnce(&mut Self) -> Result<Changes, Failure>,
     ) -> Result<Changes, Failure> {
-        // It replaces that of the statement before, so none is ever released.
+        // This replaces the previous statement's savepoint, so none ever needs to be released.
         self.own_savepoint("SAVEPOINT", Savepoint::Mark).await?;
         let before = self.transaction.before_statement();
         let failure = match write(self).await {

@@ -1,4 +1,4 @@
-//! What the router finds out before an ALTER TABLE, in whichever way the client sends it.
+//! The checks that the router makes before an ALTER TABLE, however the client sends it.
 
 use vt_interpreter::Row;
 use vt_proto::wire::SchemaChangeMethod as Method;
@@ -31,7 +31,7 @@ fn divergences(state: &State, sql: &[u8]) -> Vec<Divergence> {
     found
 }
 
-/// The keyspace of a statement that is to run as a workflow if its table needs that.
+/// The keyspace of an ALTER TABLE that should run as an online workflow if its table needs that.
 fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<String> {
     let options = state.common.lex.for_utf8();
     let change = TableChange::parse(&decode(sql, &state.charset()), &options)?;
@@ -50,12 +50,12 @@ fn keyspace_for_online(worker: &Worker, state: &State, sql: &[u8]) -> Option<Str
     is_wanted.then(|| keyspace.name.to_string())
 }
 
-/// Whether the router must see this statement at the moment when it runs.
+/// Whether the router must handle this ALTER when it runs: to run it online, or to check for replica divergence.
 pub fn watches_alter(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     keyspace_for_online(worker, state, sql).is_some() || !divergences(state, sql).is_empty()
 }
 
-/// Whether one of several statements is or may be such a one.
+/// Whether a multi-statement text contains, or may contain, a statement for which `watches_alter` holds.
 pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
     statements_with_text(sql, &state.common.lex).any(|(it, text)| {
         match (&it.kind, source(&it, sql, &state.common.lex)) {
@@ -69,7 +69,7 @@ pub fn watches_one_of(worker: &Worker, state: &State, sql: &[u8]) -> bool {
                 true
             }
             (_, Some(Source::Text(inner))) => watches_alter(worker, state, &inner),
-            // Other users are refused.
+            // PREPARE from a variable is refused here for all but administrators.
             (_, Some(Source::Variable(_))) => state.is_administrator(),
             _ => false,
         }
@@ -82,7 +82,7 @@ pub struct OnlineAlter<'e, 'a> {
 }
 
 impl OnlineAlter<'_, '_> {
-    /// None: the statement goes to the servers as it is.
+    /// Runs an ALTER TABLE online if that applies. `None` if the statement should go to the servers unchanged.
     pub async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
         let outcome = self.alter_by_workflow(sql).await?;
         if outcome.is_none() && self.executor.state.broken.is_none() {
@@ -104,7 +104,7 @@ impl OnlineAlter<'_, '_> {
             _ => None,
         };
         let table = defined_table(sql, &self.executor.state.common.lex).unwrap_or_default();
-        // Neither blocks anybody who could write now.
+        // A plain ALTER is fine for a locked or temporary table: no other session could write to it anyway.
         if self.executor.state.pins.has_table_locks || self.is_temporary(&keyspace, &table).await? {
             let reason = "it cannot copy a temporary table, or run under LOCK TABLES";
             return vitess.map_or(Ok(None), |_| Err(refused(reason).into()));
@@ -181,7 +181,7 @@ impl OnlineAlter<'_, '_> {
         if divergence.table.contains(char::REPLACEMENT_CHARACTER) {
             return Ok(true);
         }
-        // Another connection would wait for this one's locks.
+        // Use the session's own connection, because another one would wait for its table locks.
         let target = self.executor.state.lease_target();
         if let Some(target) = target.filter(|_| self.executor.state.pins.has_table_locks) {
             let schema = if keyspace == own {
@@ -196,7 +196,7 @@ impl OnlineAlter<'_, '_> {
             }
             return Ok(true);
         }
-        // The statement would commit too, and the check has to see the transaction's rows.
+        // Commit first: the ALTER would commit too, and the check has to see the transaction's rows.
         if self.executor.state.is_in_transaction() {
             self.executor.commit_silently().await?;
         }
@@ -209,8 +209,8 @@ impl OnlineAlter<'_, '_> {
         Ok(self.executor.result_of(&statement).await?.rows.pop())
     }
 
-    /// None: the session has settings that a workflow cannot take over. The server is asked, because the router does
-    /// not track all of them, and does not know their defaults.
+    /// The session's settings for an online ALTER; `None` if a workflow cannot reproduce them. The server is asked,
+    /// because the router does not track all of them or know their defaults.
     async fn alter_settings(&mut self) -> Result<Option<AlterSettings>, Failure> {
         let mut settings = AlterSettings::default();
         let items = AlterSettings::NAMES
@@ -228,7 +228,7 @@ impl OnlineAlter<'_, '_> {
         Ok(are_usable.then_some(settings))
     }
 
-    /// Whether the name means a temporary table in this session. It is in the client's character set.
+    /// Whether `table`, given in the client's character set, names a temporary table in this session.
     async fn is_temporary(&mut self, keyspace: &str, table: &[u8]) -> Result<bool, Failure> {
         let snapshot = self.executor.worker.topology.load();
         let pins = &self.executor.state.pins;

@@ -10,7 +10,7 @@ use crate::error::RouterError;
 use crate::rights;
 use crate::state::{Database, State, parse_database};
 
-/// Makes `name` the session's database, if it is one.
+/// Makes `name` the session's database, or fails if there is no such database.
 pub fn select_database(worker: &Worker, state: &mut State, name: &[u8]) -> Result<(), RouterError> {
     let unknown = || RouterError::UnknownDatabase(String::from_utf8_lossy(name).into_owned());
     let whole = name.strip_suffix(b"@keyspace");
@@ -29,7 +29,7 @@ pub fn select_database(worker: &Worker, state: &mut State, name: &[u8]) -> Resul
         shards(&worker.topology.load(), keyspace, range)?;
     }
     if state.pins.diagnostics && !state.is_bound() {
-        // As on a server, nothing of the statement before can be asked for any more.
+        // As in MySQL, the previous statement's warnings and counts are no longer available.
         settle::release(worker, state);
     }
     state.pins.diagnostics = false;
@@ -111,7 +111,7 @@ fn like_pattern(text: &[u8]) -> Option<Option<Vec<u8>>> {
 /// LIKE with `%`, `_` and the backslash, for names of lower-case ASCII letters.
 fn is_like(text: &[u8], pattern: &[u8]) -> bool {
     let (mut rest, mut wanted) = (text, pattern);
-    // What follows the last `%`, and where in the text it was looked for: if it is not there, one byte on. No earlier `%` need be tried again.
+    // Where to backtrack to: the text and pattern at the last `%`. Each retry skips a byte. Earlier `%` need no retry.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         let after = match (rest, wanted) {
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_of_show_databases() {
+    fn the_like_pattern_of_show_databases_is_extracted() {
         let cases: [(&str, Option<Option<&str>>); 7] = [
             ("SHOW DATABASES", Some(None)),
             ("show schemas;", Some(None)),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn like() {
+    fn is_like_matches_wildcards_and_escapes() {
         let cases = [
             ("shop", "shop", true),
             ("shop", "s%", true),
@@ -177,7 +177,7 @@ mod tests {
             ("ababac", "a%a_a%c", true),
             ("a%b", "a\\%b", true),
             ("a\\", "a\\", true),
-            // A text is tried once for each `%`, not for each way to share it out.
+            // Many `%` must not cause exponential backtracking.
             (
                 "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa",
                 "%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%b",

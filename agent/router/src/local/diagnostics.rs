@@ -7,7 +7,7 @@ use super::LocalReply;
 use crate::backend::diagnostics::Diagnostics;
 use crate::error::RouterError;
 
-/// Answers SHOW WARNINGS and SHOW ERRORS. Whatever else still asks about the last statement is refused.
+/// Answers SHOW WARNINGS and SHOW ERRORS. Any other question about the last statement is refused.
 pub fn show_diagnostics(
     kept: &Diagnostics,
     kind: &Kind,

@@ -11,7 +11,7 @@ use crate::backend::{Failure, Target, Worker, internal};
 use crate::error::RouterError;
 use crate::state::{Database, Role, State};
 
-/// MySQL hides these from a user who may not change or run them.
+/// Counts routines, triggers and events. MySQL hides them from a user who may not change or run them.
 const COUNT_PROGRAMS: &[u8] = b"SELECT \
     (SELECT COUNT(*) FROM information_schema.routines WHERE routine_schema = DATABASE()) + \
     (SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = DATABASE()) + \

@@ -24,19 +24,19 @@ use crate::rights;
 use crate::state::{Database, State, parse_database};
 
 pub const REFUSED: RouterError = RouterError::Unsupported(Unsupported::CreateDatabase);
-/// Until this router has heard of what it has had changed.
+/// How long to wait for this router to receive the change that it requested.
 const NEWS_TIME_MAX: Duration = Duration::from_secs(5);
 /// MySQL's ER_DB_CREATE_EXISTS.
 const SCHEMA_EXISTS: u16 = 1007;
 /// MySQL's ER_DB_DROP_EXISTS.
 const SCHEMA_MISSING: u16 = 1008;
 
-/// Whether the planner refuses a statement that may be answered here.
+/// Whether this is the refusal of CREATE or DROP DATABASE, which this module may answer instead.
 pub fn is_of_database(error: &RouterError) -> bool {
     [REFUSED, RouterError::Unsupported(Unsupported::DropDatabase)].contains(error)
 }
 
-/// Done, or with what there was nothing to do.
+/// `Ok(None)` if done; `Ok(Some(error))` if there was nothing to do, as when the database already exists.
 type ChangeResult = Result<Option<RouterError>, RouterError>;
 
 /// `refusal` is the answer to the forms that the router does not serve.
@@ -47,7 +47,7 @@ pub async fn answer(
 ) -> Result<LocalReply, RouterError> {
     let (worker, shared, state) = (executor.worker, executor.shared, &mut *executor.state);
     let statement = classify(sql, &state.common.lex);
-    // An open transaction would have to end with it.
+    // Not within a transaction, which the statement would have to commit.
     let is_plain = statement.rest.is_none() && !state.is_in_transaction();
     let mut editor = KeyspaceEditor {
         worker,
@@ -89,7 +89,7 @@ struct KeyspaceEditor<'a> {
 }
 
 impl KeyspaceEditor<'_> {
-    /// The words behind the name, without comments.
+    /// The words after the database name, without comments.
     fn behind(&self, sql: &[u8], name: Span) -> Vec<u8> {
         let ddl = DdlStatement::parse(sql, &self.state.common.lex);
         let rest = ddl.words().within(Span::new(name.end, sql.len()));
@@ -97,7 +97,7 @@ impl KeyspaceEditor<'_> {
         Vec::from_iter(words).join(&b' ')
     }
 
-    /// The replica set of keyspaces that are made by SQL, if this user may make and drop them.
+    /// The replica set for keyspaces created by SQL. Fails unless this user may create and drop them.
     fn home(&self, name: &str, refusal: Unsupported) -> Result<ReplicaSetName, RouterError> {
         let home = self.shared.keyspaces_by_sql.clone();
         let both = home.zip(self.state.known_user());
@@ -128,7 +128,7 @@ impl KeyspaceEditor<'_> {
         }
         let home = self.home(&name, Unsupported::CreateDatabase)?;
         self.change_keyspace(&name, Some(&home)).await?;
-        // The primary's agent makes the schema too, and knows nothing of the options.
+        // The primary's agent may create the schema first, without the options, so they are applied separately.
         let made = match self.at_home(&name, sql).await {
             Err(error) if error.code() != SCHEMA_EXISTS => Err(error),
             _ => match self.behind(sql, span) {
@@ -146,7 +146,7 @@ impl KeyspaceEditor<'_> {
         made.map(|()| None)
     }
 
-    /// The rows go first: a keyspace that is made again under this name must be empty.
+    /// Drops the schema before the keyspace, so that a new keyspace with this name starts empty.
     async fn drop_keyspace(&mut self, name: &[u8]) -> ChangeResult {
         let name = String::from_utf8_lossy(name).into_owned();
         let home = self.home(&name, Unsupported::DropDatabase)?;
@@ -183,7 +183,7 @@ impl KeyspaceEditor<'_> {
         Ok(None)
     }
 
-    /// Has the leading coordinator make the keyspace there, or delete it, and waits until this router knows.
+    /// Asks the leader to create the keyspace on `home`, or else to delete it, and waits until this router sees that.
     async fn change_keyspace(
         &self,
         name: &str,
@@ -212,7 +212,7 @@ impl KeyspaceEditor<'_> {
         })
     }
 
-    /// Runs a statement that the planner would refuse at the keyspace's primary, on a connection without a schema.
+    /// Runs a statement that would normally be refused on the keyspace's primary, using a connection without a schema.
     async fn at_home(&mut self, keyspace: &str, sql: &[u8]) -> Result<(), RouterError> {
         const STAND_IN: &[u8] = b"DO 0";
         let mut state = self.state.fork();

@@ -30,10 +30,10 @@ use crate::users::Needs;
 
 /// Longer than primaries and routers may take to check a statement.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(180);
-/// For the primaries' first reports after a switch.
+/// How long to wait for the primaries' first reports after a switch.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The session stops waiting after so many questions in a row without an answer. The workflow goes on.
+/// The session stops waiting after this many unanswered status requests in a row. The workflow continues.
 const UNANSWERED_MAX: u32 = 300;
 const COLUMNS: &str = "id migration_uuid keyspace shard mysql_table migration_statement strategy added_timestamp \
     migration_status progress eta_seconds rows_copied table_rows ready_to_complete postpone_completion message";
@@ -42,7 +42,7 @@ pub(super) fn refused(reason: impl ToString) -> RouterError {
     WorkflowError::Refused(reason.to_string()).into()
 }
 
-/// In the form of Vitess's, which tools check.
+/// Formats a workflow id like a Vitess migration UUID, because tools check that format.
 fn uuid(id: u64) -> String {
     format!("00000000_0000_0000_0000_{id:012x}")
 }
@@ -62,7 +62,7 @@ fn is_being_verified(view: &WorkflowView, since_switch: Duration) -> bool {
     }
 }
 
-/// Vitess's word for the state.
+/// The Vitess migration status for a workflow's state.
 fn status(view: &WorkflowView) -> &'static str {
     let record = record(view);
     match view.state() {
@@ -116,7 +116,7 @@ fn cells(view: &WorkflowView, change: AlterTable) -> Vec<Option<Vec<u8>>> {
     texts.into_iter().map(|it| Some(it.into_bytes())).collect()
 }
 
-/// With the number of MySQL's own error, which migration tools look at.
+/// The error for a stopped workflow. It keeps MySQL's original error number, which migration tools check.
 fn stopped(error: &str) -> RouterError {
     let code = error
         .rsplit_once("(error ")
@@ -239,7 +239,7 @@ impl<'a> Migrations<'a> {
         }
     }
 
-    /// As with MySQL's own ALTER TABLE, an error or a KILL leaves the table as it was, and no workflow behind.
+    /// Waits for the workflow. As in MySQL, an error or KILL leaves the table unchanged; the workflow is cancelled.
     pub(super) async fn wait_for_workflow(&self, id: u64) -> Result<(), RouterError> {
         let (mut failure, mut unanswered, mut switched_at) = (None, 0, None);
         loop {
@@ -281,7 +281,7 @@ impl<'a> Migrations<'a> {
                 failure.get_or_insert_with(|| stopped(&record.error));
             }
             if failure.is_some() && view.state() != WorkflowState::Cancelling {
-                // It is refused during a switch, and asked for again if that fails.
+                // Cancelling is refused during a switch. If the switch fails, the loop requests it again.
                 let _ = self.change_workflow(id, Action::Cancel, false).await;
             }
         }
@@ -291,7 +291,7 @@ impl<'a> Migrations<'a> {
     async fn migrations(&self) -> Result<Vec<(WorkflowView, AlterTable)>, RouterError> {
         let database = self.state.database();
         let keyspace = database.ok_or(RouterError::NoDatabase)?.name().to_owned();
-        // Errors may quote rows.
+        // Listing needs the ddl right, because the workflows' errors may quote rows.
         self.check_ddl_right(&keyspace)?;
         let views = self.workflows(String::new()).await?.into_iter();
         let own = views.filter_map(|view| match record(&view) {

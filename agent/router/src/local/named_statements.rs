@@ -16,11 +16,11 @@ use crate::state::NamedStatement;
 
 /// The names and texts that one session may keep, in bytes.
 const KEPT_BYTES_MAX: usize = 4 << 20;
-/// What a statement counts for at least, so that their number is bounded too.
+/// The minimum size charged per statement, so that their number is bounded too.
 const STATEMENT_BYTES_MIN: usize = 1 << 10;
 
 pub enum NamedAction {
-    /// It is for a server, as in an unsharded keyspace.
+    /// The statement is forwarded to a server, as in an unsharded keyspace.
     Forward,
     Done,
     Run(Vec<u8>),
@@ -110,7 +110,7 @@ impl NamedStatements<'_, '_> {
             );
             return Err(Refusal::Construct(what).into());
         }
-        // A shard finds the mistakes that a server would find now.
+        // Let one shard prepare it, to report the errors that MySQL would report at PREPARE.
         let mut shaped = None;
         if let Some(mut catalog) = catalog {
             self.executor.context.names = catalog.names();
@@ -129,7 +129,7 @@ impl NamedStatements<'_, '_> {
         Ok(NamedAction::Done)
     }
 
-    /// The statement with the values of the variables in `using` for its `?`.
+    /// The statement's SQL with each `?` replaced by the value of a variable in `using`.
     async fn bind_named(&mut self, name: &[u8], using: &[u8]) -> Result<Vec<u8>, Failure> {
         let state = &*self.executor.state;
         let (options, statement) = (state.common.lex, &state.named_statements[name]);

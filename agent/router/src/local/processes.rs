@@ -35,7 +35,7 @@ impl Processes<'_> {
         self.kill(what, id).await
     }
 
-    /// Ends what another session of the same user runs, or that session, at whichever router it is.
+    /// Kills another session of the same user, or only its statement, on whichever router it is.
     pub async fn kill(self, what: Kill, id: u64) -> Result<LocalReply, RouterError> {
         match self.kill_here(what, id) {
             Err(RouterError::KillUnknown(_)) => self.kill_elsewhere(what, id).await?,
@@ -77,7 +77,7 @@ impl Processes<'_> {
             link,
         };
         let told = self.ask_others(What::End(end)).await;
-        // The same words say whether it was told, for only that router was asked.
+        // Only that router was asked, so `holder` also tells whether the kill reached the session.
         other_routers::holder(id, &told.map_err(unsure)?).map(|_| ())
     }
 
@@ -94,12 +94,12 @@ impl Processes<'_> {
         elsewhere.ask(question).await
     }
 
-    /// Its own sessions, or as an administrator all of them.
+    /// Whether the user may see this session: an administrator sees all, others only their own.
     fn may_see(&self, process: &Process) -> bool {
         self.state.is_administrator() || process.is_of(&self.state.user)
     }
 
-    /// The user's sessions at all routers, for an administrator all sessions.
+    /// Lists the user's sessions on all routers, or all sessions for an administrator.
     pub async fn show_processlist(self, full: bool) -> LocalReply {
         let processes = self.shared.processlist.all();
         let seen = processes.iter().filter(|process| self.may_see(process));
@@ -122,7 +122,7 @@ impl Processes<'_> {
         LocalReply::rows(columns, rows)
     }
 
-    /// The user's sessions, for an administrator all, with what each holds: longest open transaction first.
+    /// Lists the user's sessions (all for an administrator) with what each holds, longest open transaction first.
     pub fn show_sessions(self) -> LocalReply {
         let processes = self.shared.processlist.all();
         let mut sessions: Vec<_> = processes
@@ -154,7 +154,7 @@ impl Processes<'_> {
         LocalReply::rows(columns, rows)
     }
 
-    /// What the user's sessions ran at this router since it started, for an administrator all sessions, the most costly first.
+    /// Lists the user's statement digests (all for an administrator) since this router started, the most costly first.
     pub fn show_queries(self) -> LocalReply {
         let own = (!self.state.is_administrator()).then_some(self.state.user.as_str());
         let digests = self.shared.digests.of_user(own);
@@ -208,7 +208,7 @@ fn text(text: &str) -> Option<Vec<u8>> {
     Some(text.as_bytes().to_vec())
 }
 
-/// Their sessions, and a row for each router whose sessions are not known.
+/// The other routers' sessions, plus a row for each router whose sessions are unknown.
 fn rows_of_others(answers: Result<SessionAnswers, Unasked>) -> Vec<SessionRow> {
     let unknown = |router: String, why: String| SessionRow {
         host: router,

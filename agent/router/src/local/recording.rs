@@ -11,7 +11,7 @@ use crate::state::{Database, State};
 
 #[derive(Default)]
 pub struct Recording {
-    /// The open transaction, while any session has a recorder.
+    /// The statements of the open transaction, collected while any session has a recorder.
     recorded: Option<Box<Recorded>>,
     recorder: Option<Box<Recorder>>,
 }

@@ -28,7 +28,7 @@ pub async fn show_status(
     Ok(LocalReply::Packets(out))
 }
 
-/// The row as the client is to have it, if this packet is one of the two.
+/// The replacement row for the client, if this packet is the `Ssl_cipher` or `Ssl_version` row.
 fn own_status(client: &Channel, payload: &[u8], lead: usize) -> Option<Vec<u8>> {
     let name = PayloadReader::new(payload.get(lead..)?)
         .lenenc_bytes()
@@ -52,7 +52,7 @@ fn own_status(client: &Channel, payload: &[u8], lead: usize) -> Option<Vec<u8>> 
     Some(row)
 }
 
-/// As OpenSSL calls it, and so a server.
+/// Converts a cipher suite's name to OpenSSL's form, which MySQL shows.
 fn cipher_name(name: &str) -> String {
     match name.strip_prefix("TLS13_") {
         Some(rest) => format!("TLS_{rest}"),

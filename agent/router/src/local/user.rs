@@ -24,21 +24,21 @@ pub(super) fn show_user(state: &State, asked: UserName, title: &[u8]) -> LocalRe
     LocalReply::value(Column::text(title), format!("{}@{host}", state.user))
 }
 
-/// Which name of the user is asked for.
+/// Which user name a query asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UserName {
-    /// The account that was found.
+    /// CURRENT_USER(): the account that the login matched.
     CurrentUser,
-    /// The name and host that the client came with.
+    /// USER(): the name and host that the client connected with.
     User,
 }
 
-/// Longer texts ask for more than that.
+/// A longer text cannot be a bare query for the user's name.
 const ASKED_LENGTH_MAX: usize = 64;
 
 /// Whether a text asks for the user's name and for nothing else.
 pub(super) fn asked(sql: &[u8]) -> Option<UserName> {
-    // Every short statement comes here, and its last byte rules most of them out.
+    // Fast path: this runs for every short statement, and the last byte rules most of them out.
     if sql.len() > ASKED_LENGTH_MAX
         || !matches!(sql.trim_ascii_end().last(), Some(b')' | b'r' | b'R'))
     {
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_name_alone_is_answered_here() {
+    fn only_a_bare_query_for_the_user_name_is_answered_by_the_router() {
         for (sql, found) in [
             ("SELECT CURRENT_USER()", Some(UserName::CurrentUser)),
             ("select  current_user ", Some(UserName::CurrentUser)),

@@ -45,7 +45,7 @@ pub async fn answer_command(
     Ok(Some(match command {
         Command::Migration { uuid, verb } => migrations.steer_migration(&uuid, verb).await?,
         Command::Migrations(like) => migrations.show_migrations(like.as_ref()).await?.into(),
-        // As SHOW DATABASES: the pattern stands behind it in the same way.
+        // Handled like SHOW DATABASES, whose LIKE pattern is in the same position.
         Command::Keyspaces(_) => show_keyspaces(worker, state, sql)?,
         Command::AlterVschema(change) => {
             LocalReply::Changed(alter_vschema(executor, &change, sql).await?)
@@ -117,7 +117,7 @@ fn rows_of(worker: &Worker, state: &State, command: &Command) -> Result<Rows, Ro
     })
 }
 
-/// Where each shard of a keyspace stands.
+/// The executed GTID set of each shard of a keyspace.
 async fn gtid_executed(
     executor: &mut Executor<'_>,
     keyspace: Option<String>,
@@ -256,7 +256,7 @@ fn shards(snapshot: &RoutingSnapshot, like: Option<&Like>) -> Vec<Cells> {
         .collect()
 }
 
-/// Each shard with the replica set that it lies on.
+/// Each shard's keyspace and range, with its replica set.
 fn places(
     snapshot: &RoutingSnapshot,
 ) -> impl Iterator<Item = (String, String, &vt_proto::routing::ReplicaSetRoute)> {
@@ -329,7 +329,7 @@ fn replication(snapshot: &RoutingSnapshot, like: Option<&Like>) -> Vec<Cells> {
                 source.clone().unwrap_or_default(),
                 health.to_owned(),
             ]);
-            // In seconds, as elsewhere.
+            // The lag is shown in seconds.
             let lag = replica.lag_ms.map(|lag| (lag / 1_000).to_string());
             row.push(lag.map(String::into_bytes));
             row.push(None);

@@ -19,7 +19,7 @@ use crate::rights;
 use crate::state::{Database, State};
 use crate::users::Needs;
 
-/// Returns warnings.
+/// Runs ALTER VSCHEMA, and returns its warnings.
 pub async fn alter_vschema(
     executor: &mut Executor<'_>,
     change: &AlterVschema,
@@ -83,14 +83,14 @@ fn vschemas(
     Some((before.compile().ok()?, after.compile().ok()?))
 }
 
-/// A lookup vindex or a sequence opens its table to all users of the keyspace. Only who may read and write there can pass that on.
+/// Requires read and write rights on a lookup or sequence table, as all the keyspace's users gain access to it.
 fn check_targets(
     worker: &Worker,
     state: &State,
     statement: &str,
     keyspace: &str,
 ) -> Result<(), RouterError> {
-    // Parsed as the coordinator will, without the session's sql_mode and character set. What cannot be parsed so, it refuses.
+    // Parse as the coordinator will, without the session's sql_mode and charset. It refuses what fails to parse.
     let parsed = AlterVschema::parse(statement.as_bytes(), &LexOptions::default());
     let Ok(Some(AlterVschema { change, .. })) = parsed else {
         return Ok(());
@@ -105,7 +105,7 @@ fn check_targets(
     rights::check(user, Needs::READ_AND_WRITE, None, &named, b"")
 }
 
-/// The keyspaces in which the lookup table or sequence that a statement defines may lie.
+/// The keyspaces that may hold the lookup table or sequence that a statement defines.
 fn targets(change: &VschemaChange, snapshot: &RoutingSnapshot) -> Vec<String> {
     let unsharded = snapshot.keyspaces.iter().filter(|it| !is_sharded(it));
     change.opened_keyspaces(unsharded.map(|it| it.name.to_string()))
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn definitions_name_the_keyspaces_that_they_open() {
+    fn targets_lists_the_keyspaces_of_lookup_tables_and_sequences() {
         let unsharded = |name: &str| {
             Arc::new(KeyspaceRoute {
                 name: name.parse().unwrap(),

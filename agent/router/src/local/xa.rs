@@ -17,7 +17,7 @@ use crate::observe::metrics::QueryKind;
 use crate::rights::xa::{Key, OwnerRow, select_owners};
 use crate::state::{Database, Role, State, Xa};
 
-/// An XA statement that is alone in its text.
+/// An XA statement that is the only statement of its query.
 pub struct XaStatement {
     traits: Traits,
     key: Option<Key>,
@@ -42,7 +42,7 @@ impl XaStatement {
         sequence: u8,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let (worker, state) = (executor.worker, &*executor.state);
-        // A session without a keyspace means the replica set of its connection.
+        // A session without a keyspace uses the replica set of its connection.
         let target = request.target.clone().or(state.lease_target());
         let prepared = PreparedTransactions {
             worker,
@@ -52,7 +52,7 @@ impl XaStatement {
         if !self.traits.intersects(Traits::OF_XA) {
             return prepared.list_prepared(request, sequence).await.map(Some);
         }
-        // Within an XA transaction, MySQL lets a session end no other.
+        // Within an XA transaction, MySQL does not let a session end another one, so no check is needed.
         if is_open(state) {
             return Ok(None);
         }
@@ -104,7 +104,7 @@ async fn start(
     Ok(answer)
 }
 
-/// `None`: the packet is no row of XA RECOVER.
+/// The four fields of an XA RECOVER row. `None` if the packet is not such a row.
 fn fields(payload: &[u8]) -> Option<[&[u8]; 4]> {
     let mut reader = PayloadReader::new(payload);
     let mut next = || reader.lenenc_bytes().ok();
@@ -121,7 +121,7 @@ struct PreparedTransactions<'a> {
 }
 
 impl PreparedTransactions<'_> {
-    /// Those of the transactions that this user may neither list nor end.
+    /// Returns those of `keys` whose transactions this user may neither list nor end.
     async fn of_others(&self, mut keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
         if keys.is_empty() || self.state.is_administrator() {
             return Ok(Vec::new());
@@ -167,7 +167,7 @@ impl PreparedTransactions<'_> {
         })))
     }
 
-    /// Users' accounts cannot list prepared transactions, so the router's does.
+    /// Answers XA RECOVER with the routers' account, because users' accounts cannot list prepared transactions.
     async fn list_prepared(
         &self,
         request: &mut Request,

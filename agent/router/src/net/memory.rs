@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// So much of a session is free: most commands never touch the budget.
+/// The bytes per session that are not charged, so that most commands never touch the budget.
 pub const FREE: usize = 64 << 10;
 
 /// The budget of one router.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
-    /// What all shares hold.
+    /// The total that all shares hold.
     used: AtomicUsize,
 }
 
-/// What one session holds of it, for as long as it lives.
+/// One session's part of the budget, which is released on drop.
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<Budget>,
@@ -24,7 +24,6 @@ pub struct Share {
 }
 
 impl Budget {
-    /// Of so many bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -56,13 +55,13 @@ impl Budget {
 }
 
 impl Share {
-    /// Of the whole budget.
+    /// The limit of the whole budget.
     #[must_use]
     pub fn limit(&self) -> usize {
         self.budget.limit
     }
 
-    /// Holds from now on what a session with so many bytes needs; `false` and unchanged if there is not so much left.
+    /// Resizes the share for a session that uses `bytes`. Returns false, unchanged, if the budget has too little left.
     #[must_use]
     pub fn hold(&mut self, bytes: usize) -> bool {
         let wanted = bytes.saturating_sub(FREE);
@@ -92,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_session_gives_back_another_may_have() {
+    fn memory_released_by_one_session_is_available_to_another() {
         let budget = Budget::new(100);
         let (mut first, mut second) = (budget.share(), budget.share());
         assert!(first.hold(FREE) && second.hold(FREE + 60));

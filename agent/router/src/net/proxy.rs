@@ -18,7 +18,7 @@ const HEADER_TIME_MAX: Duration = Duration::from_secs(5);
 /// An address, or a range such as `10.1.0.0/16`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
-    /// As an IPv6 address, into which IPv4 addresses are mapped.
+    /// The first address, as IPv6. IPv4 addresses are mapped into IPv6.
     first: u128,
     mask: u128,
 }
@@ -66,15 +66,15 @@ impl FromStr for Network {
     }
 }
 
-/// Why a load balancer's connection has no session.
+/// Why no PROXY header could be read from a load balancer's connection.
 #[derive(Debug)]
 pub enum NoHeader {
-    /// It has closed the connection, as a simple health check does.
+    /// The load balancer closed the connection, as a simple health check does.
     Gone,
     Wrong(&'static str),
 }
 
-/// Reads the header and nothing behind it, and returns the client that it names.
+/// Reads the PROXY header and nothing after it, and returns the client address that it names.
 pub async fn read_header(channel: &mut Channel) -> Result<Option<SocketAddr>, NoHeader> {
     let reading = async {
         loop {

@@ -13,19 +13,19 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use vt_tls::live::Live;
 
-/// How the router reaches servers. What stays on its host is in plain text all the same, unless the server insists.
+/// The TLS mode for connections to servers. Those within the host use plain text unless the server requires TLS.
 #[derive(Clone, Default)]
 pub enum ServerTls {
     #[default]
     Off,
-    /// Encrypted, whatever certificate the server shows.
+    /// Encrypts, without verifying the server's certificate.
     Encrypt(Arc<ClientConfig>),
-    /// The server shows a certificate for its host, of a CA that the agent itself believes.
+    /// Verifies that the server's certificate is for its host, and from a CA that the agent trusts.
     Verify(Live),
 }
 
 impl ServerTls {
-    /// Encryption alone, as between the servers: their automatic certificates name nobody.
+    /// Encryption without verification, as between servers: MySQL's auto-generated certificates name no host.
     pub fn encrypt() -> Result<Self, Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -37,7 +37,7 @@ impl ServerTls {
         Ok(Self::Encrypt(Arc::new(config)))
     }
 
-    /// What TLS begins with; `None`: there is none.
+    /// The TLS client configuration. `None` if TLS is off.
     #[must_use]
     pub fn config(&self) -> Option<Arc<ClientConfig>> {
         match self {
@@ -58,14 +58,14 @@ impl fmt::Debug for ServerTls {
     }
 }
 
-/// Does a connection between these addresses stay on one host? One to an address of the host itself comes from that address.
-/// Where a host has several it may look like leaving: then it is encrypted for nothing.
+/// Whether a connection stays on one host: one to a local address has that address as its source. On a host with
+/// several addresses this may wrongly be false, which only causes needless encryption.
 #[must_use]
 pub fn stays_on_host(own: IpAddr, peer: IpAddr) -> bool {
     peer.is_loopback() || own == peer
 }
 
-/// Believes every certificate, so that a signature by its key would prove nothing either.
+/// Accepts every server certificate. Verifying its signatures would therefore prove nothing either.
 #[derive(Debug)]
 struct AnyServer(Arc<CryptoProvider>);
 
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_leaves_the_host() {
+    fn connections_to_loopback_or_the_own_address_stay_on_the_host() {
         for (own, peer, stays) in [
             ("127.0.0.1", "127.0.0.1", true),
             ("127.0.0.1", "127.0.0.2", true),

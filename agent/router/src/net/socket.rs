@@ -20,18 +20,18 @@ use vt_wire::joiner::Joiner;
 use self::packed::Packed;
 use super::memory::Share;
 
-/// Room of a fresh buffer: a point query and its answer fit many times over.
+/// The capacity of a new buffer: many times the size of a point query and its response.
 const BUFFER_LENGTH: usize = 16 << 10;
-/// Room that is made when reads fill the buffer: large results then cost few system calls.
+/// The capacity used when reads keep filling the buffer, so that large results need few system calls.
 const BUFFER_LENGTH_LARGE: usize = 128 << 10;
-/// Buffers that a thread keeps for lending. More are in use only while so many answers are under way.
+/// How many spare buffers a thread keeps. More exist only while that many responses are in progress.
 const BUFFERS_KEPT: usize = 64;
 
 thread_local! {
     static BUFFERS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An empty buffer of this thread, which should be given back.
+/// Borrows an empty buffer from this thread's pool. Return it with `give_back`.
 pub fn lend_buffer() -> Vec<u8> {
     BUFFERS
         .with(|buffers| buffers.borrow_mut().pop())
@@ -52,15 +52,15 @@ pub fn give_back(mut buffer: Vec<u8>) {
     });
 }
 
-/// A TCP stream, with TLS on it or not.
+/// A TCP stream, with or without TLS.
 #[derive(Debug)]
 pub enum Socket {
     Plain(TcpStream),
-    /// A client began it.
+    /// TLS with a client.
     Tls(Box<server::TlsStream<TcpStream>>),
-    /// The router began it, with a server.
+    /// TLS from the router to a server.
     TlsToServer(Box<client::TlsStream<TcpStream>>),
-    /// Compressed, on one of the others.
+    /// Protocol compression on top of one of the other variants.
     Packed(Box<Packed>),
     /// The stream was taken out; every use fails.
     Closed,
@@ -75,7 +75,7 @@ impl Socket {
         }
     }
 
-    /// The TLS that a client began.
+    /// The TLS session, if this is a TLS connection from a client.
     fn tls(&self) -> Option<&rustls::ServerConnection> {
         match self {
             Self::Tls(stream) => Some(stream.get_ref().1),
@@ -137,16 +137,16 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// A socket with its input.
+/// A socket with its input buffer.
 #[derive(Debug)]
 pub struct Channel {
     socket: Socket,
     input: Vec<u8>,
-    /// Bytes of `input` that were used already.
+    /// How many bytes of `input` have been consumed.
     used: usize,
-    /// The last read filled all the room there was.
+    /// Whether the last read filled the whole buffer.
     was_filled: bool,
-    /// While the statements of one query are answered one by one.
+    /// Set while the statements of a multi-statement query are answered one by one.
     pub joiner: Option<Box<Joiner>>,
 }
 
@@ -162,7 +162,7 @@ impl Channel {
         }
     }
 
-    /// The bytes that were read and not used.
+    /// The bytes that have been read but not consumed.
     #[must_use]
     pub fn input(&self) -> &[u8] {
         &self.input[self.used..]
@@ -180,8 +180,8 @@ impl Channel {
         }
     }
 
-    /// Takes the first `length` bytes of the input out, in a buffer of its own. Without a copy when
-    /// they are all there is. The buffer should be given back.
+    /// Removes the first `length` bytes of the input and returns them in a buffer, without copying if they are the
+    /// whole input. Return the buffer with `give_back`.
     pub fn take(&mut self, length: usize) -> Vec<u8> {
         if self.used == 0 && self.input.len() == length {
             return std::mem::take(&mut self.input);
@@ -192,7 +192,7 @@ impl Channel {
         taken
     }
 
-    /// Reads more; `0` is the end of the stream. May be dropped at any await: no byte is lost.
+    /// Reads more input, and returns 0 at the end of the stream. Cancel-safe: no bytes are lost.
     pub async fn fill(&mut self) -> io::Result<usize> {
         self.make_room();
         std::future::poll_fn(|cx| {
@@ -212,12 +212,12 @@ impl Channel {
         .await
     }
 
-    /// Returns when the peer has closed the connection. Never, once it has sent something: then nobody can tell before that is
-    /// read. May be dropped at any await.
+    /// Returns when the peer has closed the connection. If the peer has sent data, it never returns, because a close
+    /// cannot be seen until that is read. Cancel-safe.
     pub async fn closed(&mut self) {
         let has_sent = |read: io::Result<usize>| match read {
             Ok(length) => length > 0,
-            // There was no room for all of it.
+            // The peer sent data, but the memory budget had no room for it.
             Err(error) => error.kind() == io::ErrorKind::OutOfMemory,
         };
         if !self.input.is_empty() || has_sent(self.fill().await) {
@@ -225,8 +225,8 @@ impl Channel {
         }
     }
 
-    /// Reads at most `limit` bytes, so that what follows stays in the socket: a client may begin with
-    /// TLS right behind its request for it.
+    /// Reads at most `limit` bytes, so that the rest stays in the socket: a client may start its TLS handshake right
+    /// after its request for TLS.
     pub async fn fill_at_most(&mut self, limit: usize) -> io::Result<usize> {
         (&mut self.socket)
             .take(limit as u64)
@@ -254,12 +254,12 @@ impl Channel {
         self.was_filled = false;
     }
 
-    /// Can nobody on the way read what the other side sends?
+    /// Whether the connection is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.socket.is_encrypted()
     }
 
-    /// What a client showed of itself, its own certificate first. Nobody has looked yet who signed it.
+    /// The certificate chain that the client presented, its own certificate first. It has not been verified yet.
     pub fn certificates(&self) -> &[CertificateDer<'static>] {
         self.tls()
             .and_then(|it| it.peer_certificates())
@@ -282,7 +282,7 @@ impl Channel {
         self.socket.flush().await
     }
 
-    /// Sends the first `length` bytes of the input to `other` and uses them up.
+    /// Sends the first `length` bytes of the input to `other`, and consumes them.
     pub async fn forward(&mut self, length: usize, other: &mut Self) -> io::Result<()> {
         other
             .write(&self.input[self.used..self.used + length])
@@ -291,7 +291,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Did the server of an idle connection close it, or send what nobody asked for?
+    /// Whether the server has closed this idle connection, or sent unexpected data on it.
     #[must_use]
     pub fn is_disturbed(&mut self) -> bool {
         let mut byte = [0];
@@ -299,7 +299,7 @@ impl Channel {
         !self.input.is_empty()
             || match &mut self.socket {
                 Socket::Plain(stream) => !is_quiet(stream.try_read(&mut byte)),
-                // What came with the last answer is decrypted already; what came later is not even read.
+                // Check both the decrypted data left from the last response, and the socket for newer data.
                 Socket::TlsToServer(stream) => {
                     let (stream, session) = stream.get_mut();
                     !is_quiet(session.reader().read(&mut byte))
@@ -309,7 +309,7 @@ impl Channel {
             }
     }
 
-    /// Gives the input's buffer back when nothing is in it.
+    /// Returns the input buffer to the thread's pool if it is empty.
     pub fn rest(&mut self) {
         if self.input.is_empty() {
             give_back(std::mem::take(&mut self.input));
@@ -328,7 +328,7 @@ impl Channel {
         }
     }
 
-    /// From here on both sides compress. What waits to be unpacked is counted as `memory`.
+    /// Turns on protocol compression. Data that waits to be decompressed is charged to `memory`.
     pub fn compress(&mut self, algorithm: Algorithm, memory: Share) {
         let socket = std::mem::replace(&mut self.socket, Socket::Closed);
         let received = std::mem::take(&mut self.input).split_off(self.used);
@@ -337,21 +337,21 @@ impl Channel {
         self.socket = Socket::Packed(Box::new(packed));
     }
 
-    /// What is written from here on answers what was read.
+    /// Marks the start of a response, for protocol compression.
     pub fn begin_answer(&mut self) {
         if let Socket::Packed(packed) = &mut self.socket {
             packed.compression.begin_answer();
         }
     }
 
-    /// A result was written, and others follow.
+    /// Marks the end of a result that others follow, for protocol compression.
     pub fn end_result(&mut self) {
         if let Socket::Packed(packed) = &mut self.socket {
             packed.compression.end_result();
         }
     }
 
-    /// Does what is written get sequence ids of its own?
+    /// Whether the channel assigns its own sequence ids to written packets, as it does with compression.
     #[must_use]
     pub fn numbers_packets(&self) -> bool {
         matches!(self.socket, Socket::Packed(_))

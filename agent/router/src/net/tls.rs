@@ -21,7 +21,7 @@ use vt_tls::live::Live;
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::AttributeTypeAndValue;
 
-/// What the port shows, and who signs the certificates of clients.
+/// The port's TLS configuration, and the CAs for client certificates.
 #[derive(Clone, Debug)]
 pub struct Tls {
     port: Arc<ServerConfig>,
@@ -30,7 +30,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Fails where the key does not belong to the certificate.
+    /// Fails if the key does not match the certificate.
     pub fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -49,7 +49,7 @@ impl Tls {
         })
     }
 
-    /// Shows the agent's own certificate, also when that is renewed.
+    /// Presents the agent's own certificate, and follows its renewals.
     pub fn of_agent(own: Live) -> Result<Self, Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let builder =
@@ -87,7 +87,7 @@ impl ResolvesServerCert for Newest {
 pub struct ClientCa(Arc<dyn ClientCertVerifier>);
 
 impl ClientCa {
-    /// Fails where one of the certificates cannot be a CA's, or there is none.
+    /// Fails if there is no certificate, or one cannot be used as a CA.
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         for certificate in certificates {
@@ -102,13 +102,13 @@ impl ClientCa {
     }
 }
 
-/// Whether anything can be said of a certificate: those of X.509 version 1 are not read.
+/// Whether the certificate can be parsed. X.509 version 1 certificates cannot.
 fn is_readable(certificate: &CertificateDer<'_>) -> bool {
     ParsedCertificate::try_from(certificate).is_ok()
 }
 
-/// Asks for a certificate, and takes any or none: see [`check`]. That also refuses what is not readable, so nothing hangs on whether
-/// the client has its key.
+/// Requests a client certificate, but accepts any or none; [`check`] verifies it later. That refuses unparsable
+/// certificates, so it does not matter whether the client has the key of such a one.
 #[derive(Debug)]
 struct Asking(Arc<dyn ClientCertVerifier>);
 
@@ -161,7 +161,7 @@ impl ClientCertVerifier for Asking {
     }
 }
 
-/// Why a client is not let in, whatever its password. For the log alone.
+/// Why a client's certificate is rejected, whatever its password. Used only for the log.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Lacking {
     #[error("this router cannot verify client certificates: tls_client_ca is missing in [router]")]
@@ -178,7 +178,7 @@ pub enum Lacking {
     Subject { shown: String, needed: String },
 }
 
-/// Whether what a client showed, its own certificate first, is what its user needs.
+/// Checks that the client's certificate chain, its own certificate first, meets its user's requirement.
 pub fn check(
     needed: &Certificate,
     tls: Option<&Tls>,
@@ -205,7 +205,7 @@ pub fn check(
     }
 }
 
-/// Whom a certificate is for; `None` where that is not all text.
+/// The certificate's subject. `None` if it has values that are not text.
 fn subject(certificate: &CertificateDer<'_>) -> Option<Subject> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let attribute = |attribute: &AttributeTypeAndValue<'_>| {
@@ -240,7 +240,7 @@ mod tests {
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    /// Good for an hour.
+    /// Issues a certificate that is valid for an hour.
     fn issue(ca: &Issuer, name: &str) -> CertificateDer<'static> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -252,7 +252,7 @@ mod tests {
         params.signed_by(&key, ca).unwrap().der().clone()
     }
 
-    /// The same certificate as if it were of version 1.
+    /// The same certificate, marked as X.509 version 1.
     fn outdated(certificate: &CertificateDer<'_>) -> CertificateDer<'static> {
         let mut der = certificate.to_vec();
         let version = [0xA0, 3, 2, 1, 2];
@@ -261,7 +261,7 @@ mod tests {
         der.into()
     }
 
-    /// What a router has, and its own certificate.
+    /// A router's TLS configuration, and its server certificate.
     fn tls(clients: Option<&Issuer>) -> (Tls, CertificateDer<'static>) {
         let key = KeyPair::generate().unwrap();
         let own = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_the_right_one_or_the_log_says_why_not() {
+    fn a_client_certificate_is_accepted_or_rejected_with_a_reason() {
         let (ours, foreign) = (issuer(), issuer());
         let ((asking, _), (deaf, _)) = (tls(Some(&ours)), tls(None));
         let app = issue(&ours, "app");
@@ -318,7 +318,7 @@ mod tests {
         }
     }
 
-    /// Hands over what one side has to say.
+    /// Transfers the pending TLS bytes from one side to the other.
     fn pass<A, B>(from: &mut ConnectionCommon<A>, to: &mut ConnectionCommon<B>) {
         let mut wire = Vec::new();
         while from.wants_write() {
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_handshake_takes_what_nobody_can_read() {
+    fn the_handshake_accepts_an_unparsable_client_certificate() {
         let (tls, own) = tls(Some(&issuer()));
         let provider = Arc::new(aws_lc_rs::default_provider());
         let key = KeyPair::generate().unwrap();

@@ -24,12 +24,12 @@ use crate::Shared;
 
 const LOAD_PERIOD: Duration = Duration::from_secs(10);
 const STATEMENTS_PERIOD: Duration = Duration::from_secs(60);
-/// A statement that has run for so long counts as held, or as slow.
+/// A statement that has run this long is reported as held or slow.
 const LONG: Duration = Duration::from_secs(1);
 const ROWS_MAX: usize = 200;
 const WAITING_MAX: usize = 2_000;
 
-/// Two earlier looks at counters. What came after the older one is recent, however often somebody asks.
+/// Two earlier samples of counters. Everything since the older one counts as recent, however often it is polled.
 struct Window<T> {
     older: (Instant, T),
     newer: (Instant, T),
@@ -59,7 +59,7 @@ struct Windows {
     statements: Window<BTreeMap<Name, Figures>>,
 }
 
-/// Looks at one router.
+/// Collects the activity of one router.
 pub struct Watcher {
     shared: Arc<Shared>,
     started: Instant,
@@ -155,7 +155,7 @@ impl Watcher {
     }
 }
 
-/// Those in which something has happened lately.
+/// The load of each keyspace that has had recent activity.
 fn keyspaces(
     now: Counts,
     (since, before): &(Instant, Counts),
@@ -180,7 +180,7 @@ fn keyspaces(
     all.into_iter().map(named).collect()
 }
 
-/// The most costly first.
+/// The statement digests that ran recently, the most costly first.
 fn statements(
     now: BTreeMap<Name, Figures>,
     before: &BTreeMap<Name, Figures>,
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_spans_one_to_two_periods_however_often_it_is_asked() {
+    fn a_window_spans_one_to_two_periods_however_often_it_is_polled() {
         let start = Instant::now();
         let mut window = Window::<u64>::new(start);
         for second in 1..=35 {

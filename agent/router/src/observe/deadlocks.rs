@@ -10,10 +10,10 @@ use vt_proto::wire::{FindDeadlocks, SessionQuestion};
 use super::processlist::Processlist;
 use crate::elsewhere::Elsewhere;
 
-/// Between two looks, and the time after which a statement counts as waiting.
+/// The interval between checks, and the time after which a statement counts as waiting.
 const PERIOD: Duration = Duration::from_millis(250);
 
-/// Each deadlock that no single server sees has a session with connections to several. Runs until the router stops.
+/// Runs until the router stops. A deadlock that no single server sees involves a session with several connections.
 pub async fn watch(sessions: Arc<Processlist>, leader: Elsewhere) {
     loop {
         sleep(PERIOD).await;

@@ -10,31 +10,31 @@ use std::time::{Duration, Instant};
 use foldhash::quality::RandomState;
 use vt_sql::{LexOptions, append_key};
 
-/// Kinds of statements that a thread tells apart; all others count as one, without a text.
+/// The most digests per thread. Further statements are counted together, without a text.
 const DIGESTS_MAX: usize = 2_000;
-/// So much of a text is shown.
+/// The most bytes of a statement's text that are shown.
 const TEXT_LENGTH_MAX: usize = 1_024;
-/// The buffer of a longer key is given back, or each thread would keep as much as its longest statement.
+/// A key buffer larger than this is freed. Otherwise each thread would keep the memory of its longest statement.
 const KEY_BYTES_KEPT: usize = 256 << 10;
 /// So many bytes of advice are kept.
 const ADVICE_LENGTH_MAX: usize = 256;
-/// Four for each doubling of the microseconds, up to a quarter of an hour.
+/// Latency histogram buckets: four per doubling of the microseconds, up to 15 minutes.
 const BUCKETS: usize = 120;
 
-/// Names a kind of statement in one thread.
+/// Identifies a digest within one thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DigestId(u64);
 
-/// All that found no room.
+/// The digest for all statements beyond `DIGESTS_MAX`.
 const OTHERS: DigestId = DigestId(0);
 
-/// The figures of all threads.
+/// The digest statistics of all threads.
 #[derive(Debug, Default)]
 pub struct Digests {
     threads: Mutex<Vec<Arc<ThreadDigests>>>,
 }
 
-/// The figures of one thread, which alone writes them.
+/// The digest statistics of one thread. Only that thread writes them.
 #[derive(Debug, Default)]
 pub struct ThreadDigests {
     table: Mutex<Table>,
@@ -44,11 +44,11 @@ pub struct ThreadDigests {
 struct Table {
     hasher: RandomState,
     digests: HashMap<DigestId, Digest, foldhash::fast::RandomState>,
-    /// The key of the text that is looked up, kept for its memory.
+    /// The buffer for the key being looked up, reused to avoid allocations.
     key: Vec<u8>,
 }
 
-/// Whose statement it is, and what it looks like.
+/// The identity of a digest: user, database, and the statement without its literals.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
     pub user: String,
@@ -56,14 +56,14 @@ pub struct Name {
     pub text: Vec<u8>,
 }
 
-/// A kind of statement.
+/// One digest with its statistics.
 #[derive(Debug, Clone)]
 struct Digest {
     name: Name,
     figures: Figures,
 }
 
-/// How often it ran, and with what outcome.
+/// The statistics of a digest: how often it ran, and with what outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Figures {
     pub count: u64,
@@ -72,14 +72,14 @@ pub struct Figures {
     pub affected_rows: u64,
     pub total: Duration,
     pub longest: Duration,
-    /// The shards that each statement asked beyond its first, so that a statement for one shard has nothing to count.
+    /// The total of shards queried beyond each statement's first, so that single-shard statements add nothing.
     pub further_shards: u64,
-    /// The statements that asked more than one shard.
+    /// How many statements queried more than one shard.
     pub multi_shard_count: u64,
     pub rows_shipped: u64,
-    /// The latest that was given; empty: none.
+    /// The latest advice for this digest, or empty.
     pub advice: String,
-    /// When it was given.
+    /// When `advice` was recorded.
     advised: Option<Instant>,
     latencies: [u32; BUCKETS],
 }
@@ -103,7 +103,7 @@ impl Default for Figures {
     }
 }
 
-/// One statement that has ended.
+/// The outcome of one finished statement.
 #[derive(Debug, Clone, Copy)]
 pub struct DigestSample {
     pub elapsed: Duration,
@@ -112,19 +112,19 @@ pub struct DigestSample {
     pub affected_rows: u64,
 }
 
-/// What one statement took that was planned over shards.
+/// The cost of one statement that was planned over shards.
 #[derive(Debug, Clone, Copy)]
 pub struct Cost<'a> {
-    /// The shards that it asked; none counts as one.
+    /// The number of shards queried. Zero counts as one.
     pub shards: u64,
-    /// The rows that it moved between replica sets.
+    /// The number of rows transferred between replica sets.
     pub rows_shipped: u64,
-    /// What would avoid a scatter: a sentence without literals.
+    /// Advice on how to avoid a scatter: a sentence without literals.
     pub advice: Option<&'a str>,
 }
 
 impl Digests {
-    /// A thread's own.
+    /// Registers a new thread, and returns its digest table.
     pub fn join(&self) -> Arc<ThreadDigests> {
         let thread = Arc::new(ThreadDigests::default());
         let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
@@ -132,7 +132,7 @@ impl Digests {
         thread
     }
 
-    /// The figures of all statements together.
+    /// The statistics of all statements combined.
     #[must_use]
     pub fn total(&self) -> Figures {
         let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
@@ -161,7 +161,7 @@ impl Digests {
         counts
     }
 
-    /// What ran over all threads, for one user or for all, the most costly first.
+    /// The digests of all threads, for one user or for all, the most costly first.
     #[must_use]
     pub fn of_user(&self, user: Option<&str>) -> Vec<(Name, Figures)> {
         let threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
@@ -181,12 +181,12 @@ impl Digests {
 }
 
 impl ThreadDigests {
-    /// Finds the kind of a text.
+    /// Finds or creates the digest of a statement.
     pub fn find(&self, user: &str, database: &str, sql: &[u8], options: &LexOptions) -> DigestId {
         self.find_by_key(user, database, options, |key| append_key(sql, options, key))
     }
 
-    /// The same, where `write_key` appends the text without its literals.
+    /// Like `find`, with `write_key` appending the statement's text without its literals.
     pub fn find_by_key(
         &self,
         user: &str,
@@ -223,7 +223,7 @@ impl ThreadDigests {
         id
     }
 
-    /// Whose statement it is, and what it looks like without its literals.
+    /// The user, database and literal-free text of a digest.
     #[must_use]
     pub fn name(&self, id: DigestId) -> Option<Name> {
         let table = self.lock();
@@ -237,9 +237,9 @@ impl ThreadDigests {
         }
     }
 
-    /// Adds what a statement took of the shards, besides [`Self::record`]. A statement without this call counts as one shard.
+    /// Adds a statement's shard cost, besides [`Self::record`]. A statement without this call counts as one shard.
     pub fn record_cost(&self, id: DigestId, cost: Cost<'_>) {
-        // The others are statements of any user: advice would fit few of them, and name tables to one who may not see them.
+        // `OTHERS` mixes all users' statements: advice would fit few of them, and could reveal table names.
         let advice = cost.advice.filter(|_| id != OTHERS);
         if let Some(digest) = self.lock().digests.get_mut(&id) {
             digest.figures.record_cost(Cost { advice, ..cost });
@@ -293,7 +293,7 @@ impl Figures {
         }
     }
 
-    /// What was added after an earlier look. `longest` stays that of all time.
+    /// The difference from an earlier sample. `longest` remains the all-time maximum.
     #[must_use]
     pub fn since(mut self, before: &Self) -> Self {
         self.count = self.count.saturating_sub(before.count);
@@ -316,13 +316,13 @@ impl Figures {
         self
     }
 
-    /// The shards that all these statements asked.
+    /// The total number of shards that these statements queried.
     #[must_use]
     pub fn shards(&self) -> u64 {
         self.count + self.further_shards
     }
 
-    /// The time within which so many of a hundred ended, up to a quarter of it too long.
+    /// The latency at the given percentile. The result may be up to 25% too high.
     #[must_use]
     pub fn percentile(&self, percent: u64) -> Duration {
         let mut left = (self.count * percent).div_ceil(100);
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_do_not_matter_and_are_not_kept() {
+    fn statements_that_differ_in_literals_share_a_digest_without_literals() {
         let digests = Digests::default();
         let (one, other) = (digests.join(), digests.join());
         let options = LexOptions::default();
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_cut_and_earlier_costs_are_not_recent() {
+    fn advice_is_truncated_and_since_leaves_out_earlier_costs() {
         let mut figures = Figures::default();
         let long = "€".repeat(ADVICE_LENGTH_MAX);
         figures.record_cost(cost(8, 5, Some(long.as_str())));
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles() {
+    fn percentiles_are_at_most_a_quarter_too_high() {
         let mut figures = Figures::default();
         for milliseconds in 1..=100 {
             figures.record(outcome(milliseconds));
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_counts_as_one() {
+    fn statements_beyond_the_digest_limit_share_one_digest() {
         let digests = Digests::default();
         let thread = digests.join();
         for number in 0..DIGESTS_MAX + 10 {

@@ -19,10 +19,10 @@ const LATENCY_BUCKETS: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0,
 ];
 
-/// Keyspaces whose failures are counted apart.
+/// The most keyspaces whose failures are counted separately.
 const KEYSPACES_MAX: usize = 1_000;
 
-/// Kinds of statements that are told apart.
+/// The kinds of statement that the metrics distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
 pub enum QueryKind {
@@ -39,15 +39,15 @@ pub struct QueryLabels {
     pub kind: QueryKind,
 }
 
-/// Who made an error.
+/// The cause of an error, as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
 pub enum ErrorClass {
-    /// The server answered it; it was passed on.
+    /// An error from the server, passed on to the client.
     server,
     /// Wrong password, unknown user or database, malformed packet, refused statement.
     client,
-    /// No primary, no connection, no room: the cluster's fault.
+    /// The cluster's fault: no primary, no connection or no capacity.
     unavailable,
     /// The outcome of a statement or the transaction was lost.
     lost,
@@ -58,13 +58,13 @@ pub struct ErrorLabels {
     pub class: ErrorClass,
 }
 
-/// What became of a read on a replica by a session that had written.
+/// The outcome of a replica read by a session that had written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
 pub enum ReadOutcome {
-    /// The replica was asked and had what the session wrote.
+    /// The replica was checked and had the session's writes.
     awaited,
-    /// It had not in time: the primary answered instead.
+    /// The replica did not catch up in time, so the primary answered.
     behind,
 }
 
@@ -73,7 +73,7 @@ pub struct ReadLabels {
     pub outcome: ReadOutcome,
 }
 
-/// How a commit in two phases ended for its router.
+/// The outcome of a two-phase commit, as its router saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
 pub enum CommitOutcome {
@@ -137,7 +137,7 @@ impl Default for Metrics {
             QueryKind::local,
         ];
         let by_kind = kinds.map(|kind| queries.get_or_create(&QueryLabels { kind }).clone());
-        // There from the start: Prometheus sees no increase in a series that begins with its first event.
+        // Create all series up front: Prometheus sees no increase in a series that starts with its first event.
         let errors = Family::<ErrorLabels, Counter>::default();
         for class in [
             ErrorClass::server,
@@ -179,7 +179,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Adds all of them to `registry`; the caller prefixes it (`vitrail_router`).
+    /// Adds all metrics to `registry`. The caller sets the prefix (`vitrail_router`).
     pub fn register(&self, registry: &mut Registry) {
         let client = self.client_connections.clone();
         registry.register("client_connections", "Open client connections", client);
@@ -264,7 +264,7 @@ impl Metrics {
             .inc();
     }
 
-    /// In the words of a server's COM_STATISTICS, as far as they fit a router.
+    /// The response to COM_STATISTICS, in MySQL's format as far as it applies to a router.
     #[must_use]
     pub fn summary(&self) -> String {
         let uptime = self.started.elapsed().as_secs();

@@ -11,9 +11,9 @@ use vt_proto::wire::{SessionAnswer, SessionAnswers, SessionFate, SessionQuestion
 use super::processlist::{Kill, Process, Processlist};
 use crate::error::RouterError;
 
-/// So many bytes of a text are shown without FULL, as by the server.
+/// How many bytes of a statement SHOW PROCESSLIST shows without FULL, as in MySQL.
 const SHORT_TEXT_LENGTH_MAX: usize = 100;
-/// So many sessions are told of at once; of more, those that run something come first.
+/// The most sessions in one answer. If there are more, active ones come first.
 const ROWS_MAX: usize = 1_000;
 
 /// A session as SHOW PROCESSLIST shows it.
@@ -35,7 +35,7 @@ pub fn row(process: &Process, full: bool) -> SessionRow {
     }
 }
 
-/// What this router says to the question of another.
+/// This router's answer to another router's request.
 pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
     let may_see = |process: &Process| question.is_administrator || process.is_of(&question.user);
     match &question.what {
@@ -91,8 +91,8 @@ fn told(
     }
 }
 
-/// Which router has the session, by the number under which the leader knows it. No router's numbers are kept apart from another's:
-/// they begin anywhere.
+/// Finds the router that has the session, and returns the leader's link number for it. Session ids start at random, so
+/// two routers can have the same one.
 pub fn holder(id: u64, answers: &SessionAnswers) -> Result<u64, RouterError> {
     let of = |fate: SessionFate| {
         let answers = answers.answers.iter();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_sessions_the_idle_ones_are_left_out() {
+    fn idle_sessions_are_left_out_first_when_there_are_too_many() {
         let list = Arc::new(Processlist::default());
         let ids = 0..u32::try_from(ROWS_MAX).unwrap() + 2;
         let all: Vec<_> = ids.map(|id| listed(&list, id, "app")).collect();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_told_by_whom_it_may_be_ended() {
+    fn only_a_permitted_user_can_find_and_kill_a_session() {
         let list = Arc::new(Processlist::default());
         let listed = listed(&list, 7, "app");
         let fate = |user, what| answer(&list, &question(user, what)).fate();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn one_router_has_the_session_or_it_is_said_why_none_is_asked_to_end_it() {
+    fn holder_returns_the_one_router_with_the_session_or_an_error() {
         use SessionFate::{Denied, Found, Unknown};
         let answers = |fates: &[SessionFate], silent: &[&str]| SessionAnswers {
             answers: fates

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use atomic_waker::AtomicWaker;
 use vt_proto::topology::Endpoint;
 
-/// So much of a running text is kept to be shown; the rest of a longer one is cut off.
+/// The most bytes of a running statement that are kept for display.
 const TEXT_LENGTH_MAX: usize = 1024;
 
-/// The command of a session that runs none.
+/// The command shown for an idle session.
 const IDLE: &str = "Sleep";
 
 /// The values of [`Process::deadlock`].
@@ -23,43 +23,43 @@ const NO_VICTIM: u8 = 0;
 const CHOSEN: u8 = 1;
 const REPORTED: u8 = 2;
 
-/// What a session is told to end.
+/// What a KILL ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kill {
-    /// What it runs now.
+    /// The running statement.
     Query,
-    /// Itself.
+    /// The whole session.
     Connection,
 }
 
 /// The sessions of one router, over all its threads.
 #[derive(Debug, Default)]
 pub struct Processlist {
-    /// As many as clients may be connected.
+    /// The sessions by id. Bounded by the limit on client connections.
     processes: Mutex<BTreeMap<u32, Arc<Process>>>,
 }
 
-/// One session, as others see it.
+/// The state of one session that other sessions can see.
 #[derive(Debug)]
 pub struct Process {
     /// The number that CONNECTION_ID() shows.
     pub id: u32,
     pub peer: SocketAddr,
     pub entered: Instant,
-    /// 0: nothing; else a [`Kill`] and one.
+    /// The pending kill: 0 for none, otherwise the [`Kill`] value plus 1.
     order: AtomicU8,
-    /// Of the session's task.
+    /// Wakes the session's task.
     waker: AtomicWaker,
     /// The time limit that ended the statement: milliseconds, and the name of its setting.
     expired: Mutex<Option<(u64, &'static str)>>,
-    /// Whether its statement is interrupted to end a deadlock, and whether its client has heard so.
+    /// Whether the statement was chosen as a deadlock victim, and whether the client has been told.
     deadlock: AtomicU8,
-    /// The number of its newest [`Slot`].
+    /// The number of the session's newest [`Slot`].
     slots: AtomicU32,
     activity: Mutex<Activity>,
 }
 
-/// The entry for one of a session's further connections. It is removed with this.
+/// A guard that lists one of a session's additional connections until it is dropped.
 #[derive(Debug)]
 pub struct Slot {
     process: Arc<Process>,
@@ -86,10 +86,10 @@ impl Drop for Slot {
 /// A connection to a server that a session holds or uses.
 #[derive(Debug, Clone)]
 pub struct UsedConnection {
-    /// `None`: the session's own.
+    /// `None` for the session's main connection.
     slot: Option<u32>,
     pub server: Arc<Endpoint>,
-    /// The server's id for it.
+    /// The connection id on the server.
     pub number: u32,
 }
 
@@ -104,7 +104,7 @@ pub struct KeptFor {
 }
 
 impl KeptFor {
-    /// In words.
+    /// The reasons as text.
     pub fn reasons(self) -> impl Iterator<Item = &'static str> {
         let reasons = [
             (self.transaction, "an open transaction"),
@@ -127,23 +127,23 @@ impl KeptFor {
     }
 }
 
-/// What a session does.
+/// What a session is currently doing.
 #[derive(Debug, Clone)]
 pub struct Activity {
     pub user: String,
     pub database: Option<String>,
-    /// As the server names commands: `Query`, `Sleep`.
+    /// The command, under MySQL's name for it, such as `Query` or `Sleep`.
     pub command: &'static str,
     pub since: Instant,
-    /// What it waits for; empty: nothing that is known.
+    /// What the session is waiting for. Empty if nothing is known.
     pub state: &'static str,
-    /// The text that runs, cut off at a bound.
+    /// The running statement, truncated to `TEXT_LENGTH_MAX`.
     pub text: Vec<u8>,
     /// The text of the last command that left a transaction open. It may hold the locks that others wait for.
     pub last_text: Vec<u8>,
-    /// After its last command.
+    /// Why the session kept its connection after its last command.
     pub kept_for: KeptFor,
-    /// Since when the transaction is open that its last command left open.
+    /// When the transaction began that the last command left open.
     pub transaction_since: Option<Instant>,
     pub connections: Vec<UsedConnection>,
 }
@@ -163,7 +163,7 @@ impl Activity {
     }
 }
 
-/// A place in the list, for as long as it lives.
+/// A guard that keeps a session in the process list until it is dropped.
 #[derive(Debug)]
 pub struct Listed {
     list: Arc<Processlist>,
@@ -171,7 +171,7 @@ pub struct Listed {
 }
 
 impl Processlist {
-    /// Enters a session.
+    /// Adds a session to the list.
     #[must_use]
     pub fn enter(self: &Arc<Self>, id: u32, peer: SocketAddr) -> Listed {
         let process = Arc::new(Process {
@@ -208,13 +208,13 @@ impl Processlist {
         self.lock().get(&id).cloned()
     }
 
-    /// Everybody, by number.
+    /// All sessions, ordered by id.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Process>> {
         self.lock().values().cloned().collect()
     }
 
-    /// Whether a session with several connections has run its statement for so long.
+    /// Whether a session with several connections has been running its statement for `time`.
     #[must_use]
     pub fn has_long_statement_on_several(&self, time: Duration) -> bool {
         self.lock().values().any(|process| {
@@ -223,7 +223,7 @@ impl Processlist {
         })
     }
 
-    /// The current database of each statement that has run for so long, and whether the router holds it.
+    /// For each statement that has run for `time`: its database, and whether the router is holding it.
     #[must_use]
     pub fn long_statements(&self, time: Duration) -> Vec<(String, bool)> {
         let long = |process: &Arc<Process>| {
@@ -237,12 +237,12 @@ impl Processlist {
         self.all().iter().filter_map(long).collect()
     }
 
-    /// Has every session check what it waits for; see [`Process::until`].
+    /// Wakes every session to recheck its wait condition; see [`Process::until`].
     pub fn wake_all(&self) {
         self.lock().values().for_each(|it| it.waker.wake());
     }
 
-    /// The same for those that run a command.
+    /// Like `wake_all`, but only for sessions that are running a command.
     pub fn wake_busy(&self) {
         let all = self.lock();
         let busy = all.values().filter(|it| it.lock().command != IDLE);
@@ -266,7 +266,7 @@ impl Listed {
 impl Drop for Listed {
     fn drop(&mut self) {
         let mut processes = self.list.lock();
-        // Numbers come round after two billion sessions.
+        // Ids wrap around after two billion sessions, so this one may have been reused.
         if processes
             .get(&self.process.id)
             .is_some_and(|listed| Arc::ptr_eq(listed, &self.process))
@@ -277,13 +277,13 @@ impl Drop for Listed {
 }
 
 impl Process {
-    /// Tells the session. That its connection is to end is not taken back by a lesser word.
+    /// Signals the session. A later KILL QUERY does not downgrade a pending KILL CONNECTION.
     pub fn kill(&self, kill: Kill) {
         self.order.fetch_max(kill as u8 + 1, Ordering::Release);
         self.waker.wake();
     }
 
-    /// Interrupts the statement to end a deadlock, unless it began less than `time` ago and so is another.
+    /// Interrupts the statement to end a deadlock, unless it has run for less than `time` and so is a newer one.
     pub fn choose_as_victim(&self, time: Duration) {
         // Under the lock, so that no other statement begins in between.
         let activity = self.lock();
@@ -301,7 +301,7 @@ impl Process {
             .is_ok()
     }
 
-    /// After a command: whether its client has heard that the transaction is rolled back.
+    /// After a command: whether the client was told that a deadlock rolled its transaction back. Resets the flag.
     pub fn take_reported_deadlock(&self) -> bool {
         self.deadlock.load(Ordering::Acquire) != NO_VICTIM
             && self.deadlock.swap(NO_VICTIM, Ordering::AcqRel) == REPORTED
@@ -316,7 +316,7 @@ impl Process {
         *self.expired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the session was told to end.
+    /// The pending kill, if any.
     #[must_use]
     pub fn order(&self) -> Option<Kill> {
         match self.order.load(Ordering::Acquire) {
@@ -326,8 +326,8 @@ impl Process {
         }
     }
 
-    /// Returns when `holds` does. It is asked again after a KILL, after the router's phase has changed and, while a command runs,
-    /// after routing has changed. Only the session's own task may wait for it, in several places at once.
+    /// Waits until `holds` returns true. It is rechecked after a KILL, a change of the router's phase and, during a
+    /// command, a routing change. Only the session's own task may wait, though in several places at once.
     pub fn until(&self, mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
         std::future::poll_fn(move |context| {
             // Registered first, so that no change in between is missed.
@@ -339,26 +339,26 @@ impl Process {
         })
     }
 
-    /// Returns when the statement that runs is to end.
+    /// Returns when the running statement is killed.
     pub fn interrupted(&self) -> impl Future<Output = ()> {
         self.until(|| self.order().is_some())
     }
 
-    /// Returns when the session is to end.
+    /// Returns when the session is killed.
     pub fn ended(&self) -> impl Future<Output = ()> {
         self.until(|| self.order() == Some(Kill::Connection))
     }
 
-    /// Forgets that a statement was to end: what follows is not interrupted.
+    /// Clears a pending KILL QUERY, so that later work is not interrupted.
     pub fn go_on(&self) {
         let one_statement = Kill::Query as u8 + 1;
-        // Loses only against a word that says more.
+        // A pending KILL CONNECTION is left in place.
         let _ = self
             .order
             .compare_exchange(one_statement, 0, Ordering::Acquire, Ordering::Relaxed);
     }
 
-    /// A command begins. That one before it was to end counts no more.
+    /// Records the start of a command, and clears a KILL QUERY that was meant for the previous one.
     pub fn begin(&self, command: &'static str, text: &[u8]) {
         let mut activity = self.lock();
         self.go_on();
@@ -371,7 +371,7 @@ impl Process {
             .extend_from_slice(&text[..text.len().min(TEXT_LENGTH_MAX)]);
     }
 
-    /// The command is over, and the session holds this.
+    /// Records the end of a command, and what the session still holds.
     pub fn end(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
         let mut activity = self.lock();
         activity.command = IDLE;
@@ -384,12 +384,12 @@ impl Process {
         activity.hold(kept_for, transaction_since);
     }
 
-    /// Between two commands, what the session holds has become this.
+    /// Updates what the session holds, between two commands.
     pub fn hold(&self, kept_for: KeptFor, transaction_since: Option<Instant>) {
         self.lock().hold(kept_for, transaction_since);
     }
 
-    /// The command goes to this server, over the connection that has this number there.
+    /// Records the server that the command goes to, and the connection's id there.
     pub fn use_connection(&self, slot: Option<&Slot>, server: &Arc<Endpoint>, number: u32) {
         let (slot, connections) = (slot.map(|it| it.number), &mut self.lock().connections);
         let used = || UsedConnection {
@@ -404,7 +404,7 @@ impl Process {
         }
     }
 
-    /// Shows what the session waits for; empty: nothing more.
+    /// Sets what the session is shown as waiting for. An empty string clears it.
     pub fn set_state(&self, state: &'static str) {
         self.lock().state = state;
     }
@@ -449,13 +449,13 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_is_listed_no_more() {
+    fn a_dropped_session_is_removed_from_the_list() {
         let list = Arc::new(Processlist::default());
         let (first, second) = (listed(&list, 1), listed(&list, 2));
         assert_eq!(list.all().len(), 2);
         drop(first);
         assert!(list.find(1).is_none());
-        // A number that came round belongs to the newer session.
+        // An id that was reused belongs to the newer session.
         let newer = listed(&list, 2);
         drop(second);
         assert!(list.find(2).is_some());
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_ended_and_the_next_is_not() {
+    fn kill_query_interrupts_only_the_current_statement() {
         let list = Arc::new(Processlist::default());
         let listed = listed(&list, 1);
         let process = listed.process();
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_to_end_ends() {
+    fn kill_connection_is_not_undone_by_kill_query_or_a_new_command() {
         let list = Arc::new(Processlist::default());
         let listed = listed(&list, 1);
         let process = listed.process();

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// With the watchdog's 20 s, a thread that is stuck for 25 s restarts the agent.
 const RECENT: Duration = Duration::from_secs(5);
 
-/// The threads answer a question. A timer of their own would cost them instructions at every statement.
+/// Liveness checks that the threads answer on request. A timer per thread would slow down every statement.
 #[derive(Clone, Debug, Default)]
 pub struct Pulses {
     question: watch::Sender<()>,
@@ -19,7 +19,7 @@ pub struct Pulses {
 }
 
 impl Pulses {
-    /// Runs on one thread for as long as that does.
+    /// Answers the liveness checks on one thread, for as long as that thread runs.
     pub async fn beat(self) {
         let own = {
             let mut all = self.lock();
@@ -32,7 +32,7 @@ impl Pulses {
         }
     }
 
-    /// Whether all threads have answered lately. It asks them again, so call it every second.
+    /// Whether all threads have answered recently. It also starts the next check, so call it every second.
     #[must_use]
     pub fn are_recent(&self) -> bool {
         self.question.send_replace(());

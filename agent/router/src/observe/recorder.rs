@@ -9,11 +9,11 @@ use vt_planner::vitess::Rows;
 use vt_sql::{LexOptions, mask, statements};
 
 const RECORDERS_MAX: usize = 8;
-/// Of all users who are not administrators, so that an operator can always record.
+/// The limit on recorders of all non-administrators together, so that an operator can always record.
 const OF_USERS_MAX: usize = 6;
-/// One of them may be left over from a connection that broke.
+/// The limit on recorders per user. It allows for one left over from a broken connection.
 const OF_ONE_USER_MAX: usize = 2;
-/// Further transactions are skipped until the next read. That bounds the CPU time of a read too.
+/// Once the buffer is this full, transactions are skipped until the next read. That also bounds a read's CPU time.
 const BUFFER_BYTES_MAX: usize = 512 << 10;
 /// A larger transaction is skipped.
 const TRANSACTION_BYTES_MAX: usize = 256 << 10;
@@ -38,7 +38,7 @@ struct Buffer {
 struct Entry {
     session: u64,
     keyspace: String,
-    /// None: all users.
+    /// The user whose transactions are recorded. `None` for all users.
     user: Option<String>,
     buffer: Buffer,
 }
@@ -55,7 +55,7 @@ pub struct Recorders {
 pub struct Recorder {
     all: Arc<Recorders>,
     session: u64,
-    /// Keys the hash of values. It never leaves the process.
+    /// The secret key for hashing values. It never leaves the process.
     key: RandomState,
 }
 
@@ -76,7 +76,7 @@ impl Recorded {
 }
 
 impl Recorders {
-    /// Every command asks.
+    /// Whether any recorder exists. Every command calls this.
     pub fn is_active(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
@@ -85,7 +85,7 @@ impl Recorders {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `user` is None for an administrator. Fails with the limit that is reached.
+    /// Starts a recorder. `user` is `None` for an administrator. The error names the limit that was reached.
     pub fn start(
         self: &Arc<Self>,
         session: u64,
@@ -115,7 +115,7 @@ impl Recorders {
         })
     }
 
-    /// Takes a transaction that has ended. Without a keyspace, its text has to name one.
+    /// Offers a finished transaction to the recorders. Without `keyspace`, its SQL must name the recorder's keyspace.
     pub fn add(&self, keyspace: Option<&str>, user: &str, transaction: &Recorded) {
         for entry in self.lock().iter_mut() {
             let is_wanted = entry.user.as_ref().is_none_or(|it| it == user)
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn users_leave_recorders_to_each_other_and_to_administrators() {
+    fn recorder_limits_leave_room_for_other_users_and_administrators() {
         let all = Arc::new(Recorders::default());
         let (mut held, mut sessions) = (Vec::new(), 0..);
         let users = [Some("a"), Some("b"), Some("c"), Some("d"), None];

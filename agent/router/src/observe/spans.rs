@@ -15,18 +15,18 @@ use crate::spans::{Outlet, Span};
 
 /// The query attribute that names a client's trace, as MySQL's connectors send it.
 const ATTRIBUTE: &[u8] = b"traceparent";
-/// Longer commands go without a comment of ours: a server takes none that is longer than its `max_allowed_packet`.
+/// Longer commands get no trace comment, which might push them over the server's `max_allowed_packet`.
 const COMMAND_LENGTH_MAX: usize = 512 << 10;
-/// What stands in a `traceparent` in front of the ids.
+/// The length of the version prefix before the ids in a `traceparent`.
 const VERSION_LENGTH: usize = 3;
 
-/// What is wanted of spans.
+/// The tracing settings.
 #[derive(Debug, Clone)]
 pub struct Tracing {
     pub outlet: Outlet,
-    /// One of so many statements begins a trace of its own; `None`: none does.
+    /// One in every N statements starts a new trace. `None` disables that.
     pub one_of: Option<NonZeroU32>,
-    /// Servers get the ids of the statements that have spans.
+    /// Whether the trace ids of traced statements are passed to the server.
     pub tells_server: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct Tracing {
 #[derive(Debug)]
 pub struct Sampler {
     pub tracing: Tracing,
-    /// Statements until the next that begins a trace.
+    /// How many statements remain until the next one starts a trace.
     left: Cell<u32>,
 }
 
@@ -45,7 +45,7 @@ impl Sampler {
         Self { tracing, left }
     }
 
-    /// The span of a statement that begins. A client that traces has said itself whether this one is wanted.
+    /// Starts a statement's span, if it is sampled. A client's trace context overrides the router's sampling.
     #[must_use]
     pub fn begin(&self, parent: Option<TraceParent>) -> Option<Box<Span>> {
         let is_wanted = match &parent {
@@ -78,13 +78,12 @@ impl Sampler {
     }
 }
 
-/// Statements up to the next chosen one. Were it always the same, an application that repeats itself would show the same statement
-/// for ever.
+/// A random distance to the next sampled statement. A fixed one would always hit the same one in a repetitive workload.
 fn gap(one_of: NonZeroU32) -> u32 {
     rand::random_range(1..=one_of.get().saturating_mul(2) - 1)
 }
 
-/// Where a command of one packet names its client's trace.
+/// The client's trace context in a single-packet command, with its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Named {
     in_comment: Option<(TraceParent, usize)>,
@@ -92,7 +91,7 @@ pub struct Named {
 }
 
 impl Named {
-    /// In a command whose text begins at `text`.
+    /// Finds the trace context in a command whose SQL starts at offset `text`.
     #[must_use]
     pub fn by_text(wire: &[u8], text: usize, options: &LexOptions) -> Self {
         let found = find_traceparent(&wire[text..], options);
@@ -102,7 +101,7 @@ impl Named {
         }
     }
 
-    /// In a COM_QUERY whose text begins at `text`.
+    /// Finds the trace context in a COM_QUERY whose SQL starts at offset `text`.
     #[must_use]
     pub fn by_query(
         wire: &[u8],
@@ -121,7 +120,7 @@ impl Named {
         named
     }
 
-    /// In a COM_STMT_EXECUTE of a statement with so many parameters, whose types were `types` when they were sent last.
+    /// Finds the trace context in a COM_STMT_EXECUTE with `prepared` parameters, last sent with `types`.
     #[must_use]
     pub fn by_execution(
         wire: &[u8],
@@ -153,31 +152,31 @@ impl Named {
         }
     }
 
-    /// The attribute is the connector's, whose span is the nearer one.
+    /// The parent context. The attribute wins over the comment: it comes from the connector, whose span is closer.
     #[must_use]
     pub fn parent(&self) -> Option<TraceParent> {
         let named = self.in_attribute.or(self.in_comment);
         named.map(|(parent, _)| parent)
     }
 
-    /// Puts `own` where the client's stood, which is as long.
+    /// Overwrites the client's trace context with `own`, which has the same length.
     pub fn replace(&self, wire: &mut [u8], own: &TraceParent) {
         let named = [self.in_comment, self.in_attribute].into_iter().flatten();
-        // What is not sampled was not looked at closely, and may be no comment.
+        // An unsampled context was not checked closely, and may not be in a comment at all.
         for (_, at) in named.filter(|(parent, _)| parent.is_sampled) {
             let place = &mut wire[at + VERSION_LENGTH..at + TRACEPARENT_LENGTH];
             place.copy_from_slice(&own.to_text()[VERSION_LENGTH..]);
         }
     }
 
-    /// Tells the server in the text, which begins at `text`, where the client has not done so.
+    /// Adds a trace comment before the SQL at offset `text`, unless the client has sent one.
     ///
-    /// In front of it a comment changes nothing: behind it, it could stand in a comment that ends with the line, become a statement of
-    /// its own after a `;`, or be cut off where the server shows the beginning of texts alone.
+    /// At the end it could fall into a line comment, become a separate statement after a `;`, or be cut off where the
+    /// server shows only the start of a statement.
     pub fn add_comment(&self, wire: &mut Vec<u8>, text: usize, own: &TraceParent) {
         let sql = &wire[text..];
         let first = sql.iter().find(|byte| !byte.is_ascii_whitespace());
-        // Nothing to run is an error, and a comment is none.
+        // An empty query is an error, which a comment would hide.
         let is_empty = first.is_none_or(|byte| *byte == b';');
         if self.in_comment.is_some() || is_empty || wire.len() > COMMAND_LENGTH_MAX {
             return;

@@ -7,23 +7,23 @@ use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-/// Lines about slow statements of one router thread in one second: enough to find what is wrong, too few to fill a disk while
-/// everything is slow.
+/// The most slow-statement lines per router thread and second: enough to diagnose a problem, too few to fill a disk
+/// when everything is slow.
 const SLOW_LINES_MAX: u32 = 10;
-/// The same of those that are there as samples.
+/// The most lines for sampled statements per router thread and second.
 const SAMPLE_LINES_MAX: u32 = 100;
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Which statements are wanted in the log.
+/// Which statements to log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogFilter {
-    /// What takes so long is slow; `None`: nothing is.
+    /// The threshold for slow statements. `None` disables their logging.
     pub slow: Option<Duration>,
-    /// One of so many is a sample; `None`: none is.
+    /// Samples one in every N statements. `None` disables sampling.
     pub one_of: Option<NonZeroU32>,
 }
 
-/// Why a statement gets a line, and how many got none since the line before.
+/// Why a statement is logged, and how many lines the rate limit has dropped since the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogReason {
     Slow { left_out: u64 },
@@ -40,7 +40,7 @@ pub struct StatementLog {
     passed: Cell<u32>,
 }
 
-/// Lines of one kind, so many in a period.
+/// The rate limiter for one kind of log line.
 #[derive(Debug)]
 struct Limited {
     lines_max: u32,
@@ -60,7 +60,7 @@ impl StatementLog {
         }
     }
 
-    /// Whether a statement that took so long gets a line.
+    /// Whether to log a statement that took `elapsed`, and as which kind of line.
     pub fn admit(&self, elapsed: Duration, now: Instant) -> Option<LogReason> {
         let is_sample = self.is_sample();
         if self.wanted.slow.is_some_and(|limit| elapsed >= limit) {
@@ -114,7 +114,7 @@ mod tests {
     const SLOW: Duration = Duration::from_millis(100);
 
     #[test]
-    fn slow_ones_get_a_line_and_many_of_them_are_counted() {
+    fn slow_statements_are_logged_up_to_a_rate_limit_and_the_rest_are_counted() {
         let log = StatementLog::new(LogFilter {
             slow: Some(SLOW),
             one_of: None,
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_so_many_is_a_sample() {
+    fn one_in_n_statements_is_logged_as_a_sample() {
         let log = StatementLog::new(LogFilter {
             slow: Some(SLOW),
             one_of: NonZeroU32::new(3),
@@ -152,7 +152,7 @@ mod tests {
             })
             .iter()
             .collect();
-        // One that is slow as well has one line.
+        // A sampled statement that is also slow is logged only once.
         assert_eq!(lines, "--s-SS--s");
         let all = StatementLog::new(LogFilter {
             slow: None,

@@ -17,12 +17,12 @@ use super::connection::{ConnectError, Connection};
 use super::insert_id::{InsertId, LastInsertId};
 use super::settings::{CLOCK, Settings, default_assignments, put_assignments, track_assignment};
 
-/// Time for an alignment: a few commands that touch no table.
+/// The timeout for setting a connection's state, which takes a few commands that touch no table.
 const ALIGN_TIME_MAX: Duration = Duration::from_secs(3);
-/// Where a connection goes that shall have no schema and cannot be without one again: no name stands for a table of users there.
+/// The schema for a connection that should have none, since it cannot be unset. It has no user tables.
 const NEUTRAL_SCHEMA: &str = "information_schema";
 
-/// Asked under the settings of the session before, whose `sql_select_limit` may be 0.
+/// It has a LIMIT because it runs with the previous session's settings, whose `sql_select_limit` may be 0.
 const LAST_INSERT_ID: &[u8] = b"SELECT CAST(LAST_INSERT_ID() AS BINARY) LIMIT 1";
 
 /// The state that a session expects.
@@ -32,7 +32,7 @@ pub struct WantedState<'a> {
     pub collation: u8,
     pub settings: &'a Rc<Settings>,
     pub schema: Option<&'a Rc<str>>,
-    /// Several statements in one text may be switched on and off.
+    /// The session's capabilities. Only multi-statement support can be switched on an open connection.
     pub capabilities: Capabilities,
     pub insert_id: &'a Rc<LastInsertId>,
     /// The session holds the connection, so a reset would silently drop its transaction, locks and user variables. Such a connection
@@ -40,7 +40,7 @@ pub struct WantedState<'a> {
     pub is_held: bool,
 }
 
-/// Why a connection could not be aligned.
+/// Why a connection could not be set to the session's state.
 #[derive(Debug)]
 pub enum AlignError {
     /// Take another connection: this one is gone, or cannot be reset.
@@ -74,7 +74,7 @@ impl Batch {
     }
 }
 
-/// Makes `connection` the session's own.
+/// Sets `connection` to the session's state, and makes the session its owner.
 pub async fn align(connection: &mut Connection, wanted: WantedState<'_>) -> Result<(), AlignError> {
     let is_own = connection.owner == Some(wanted.session);
     let same_schema = connection.schema.as_deref() == schema_for(connection, &wanted);
@@ -87,7 +87,7 @@ pub async fn align(connection: &mut Connection, wanted: WantedState<'_>) -> Resu
     {
         return Ok(());
     }
-    // Boxed, or every idle session would have room for it.
+    // Boxed, or every idle session would carry the memory for this future.
     Box::pin(change(connection, wanted)).await
 }
 
@@ -154,7 +154,7 @@ async fn change(connection: &mut Connection, wanted: WantedState<'_>) -> Result<
     Ok(())
 }
 
-/// Undoes whatever a session left behind, for nobody in particular.
+/// Resets all session state on a connection, without assigning it to a session.
 pub async fn reset(connection: &mut Connection, collation: u8) -> Result<(), AlignError> {
     let mut batch = Batch::new(connection.capabilities);
     add_reset(&mut batch, collation)?;
@@ -173,7 +173,7 @@ pub async fn reset(connection: &mut Connection, collation: u8) -> Result<(), Ali
     Ok(())
 }
 
-/// Does it allow several statements in one text?
+/// Whether the capabilities allow multi-statement queries.
 fn takes_several(capabilities: Capabilities) -> bool {
     capabilities.contains(Capabilities::MULTI_STATEMENTS)
 }

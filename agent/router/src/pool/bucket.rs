@@ -21,14 +21,14 @@ use vt_wire::Capabilities;
 use super::connection::{Connection, Credentials};
 use super::wait_estimate::WaitEstimate;
 
-/// For what role a server was chosen. A connection to a primary belongs to one epoch only.
+/// The role that a server was chosen for. A connection to a primary belongs to one epoch only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
     Primary(Epoch),
     Read,
 }
 
-/// A user whom servers know, with the rights that count.
+/// A user with an account on the servers, and the privileges that it is used with.
 #[derive(Debug, Clone)]
 pub struct Login {
     user: Arc<User>,
@@ -37,13 +37,13 @@ pub struct Login {
 }
 
 impl Login {
-    /// `None`: it comes with the routers' own account.
+    /// `None` if the user has no account of its own, and so uses the routers' account.
     #[must_use]
     pub fn of(user: &Arc<User>) -> Option<Self> {
         user.has_account().then(|| Self::of_account(user))
     }
 
-    /// Also for an account that no client can have.
+    /// Like `of`, but also for an internal account that no client can use.
     #[must_use]
     pub fn of_account(user: &Arc<User>) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Login {
         }
     }
 
-    /// Its account, by the secret that routers share with the agents.
+    /// The account's name and password, derived from the secret that routers share with agents.
     #[must_use]
     pub fn credentials(&self, shared: &Credentials) -> Credentials {
         let user = self.user.name.as_str();
@@ -87,40 +87,40 @@ impl Ord for Login {
     }
 }
 
-/// What connections must have in common to stand in for each other.
+/// What connections must have in common to be interchangeable.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PoolKey {
     pub endpoint: Endpoint,
-    /// `None`: the routers' own account, which stands for many users.
+    /// `None` means the routers' own account, which many users share.
     pub login: Option<Login>,
     pub purpose: Purpose,
     pub capabilities: Capabilities,
     pub collation: u8,
-    /// A connection with a schema can never be without one again.
+    /// Part of the key, because a connection's default schema cannot be unset.
     pub has_schema: bool,
 }
 
-/// How many connections to one server are open, of whatever key, and who waits for one.
+/// Counts the open connections to one server, over all keys, and queues the sessions that wait for one.
 ///
-/// Who waits is served first: a free connection is promised to the first in the queue, and whoever comes meanwhile
-/// queues up. Without that, sessions that ask again at once would take it each time before the waiting one wakes.
+/// Waiters go first: a free connection is reserved for the head of the queue, and newcomers queue behind it. Otherwise
+/// sessions that ask again at once would always take it before the waiter wakes.
 #[derive(Debug)]
 pub struct Limit {
     open: Cell<usize>,
-    /// Of the open ones.
+    /// How many of the open connections are idle.
     idle: Cell<usize>,
     maximum: usize,
     waiters: RefCell<VecDeque<(u64, oneshot::Sender<()>)>>,
     next_waiter: Cell<u64>,
-    /// Waiters that were told and have not come yet.
+    /// Waiters that have been woken but have not run yet.
     promised: Cell<usize>,
-    /// How fast the queue moves; nothing while nobody waits.
+    /// How fast the queue moves. It is reset when the queue is empty.
     estimate: Cell<WaitEstimate>,
     gauge: Gauge,
 }
 
-/// A place in the queue for a connection. Dropped before its turn it leaves the queue; dropped after it was told and
-/// before it came, it passes the turn on.
+/// A position in the queue for a connection. Dropping it leaves the queue; if it had been woken but had not run yet,
+/// the next waiter is woken instead.
 #[derive(Debug)]
 pub struct Waiter {
     limit: Rc<Limit>,
@@ -132,7 +132,7 @@ pub struct Waiter {
 impl Waiter {
     /// Waits for its turn.
     pub async fn turn(&mut self) {
-        // The sender lies in the queue until it tells.
+        // The sender stays in the queue until it sends, so this cannot fail.
         let _ = (&mut self.told).await;
         self.has_come = true;
         self.limit.promised.update(|promised| promised - 1);
@@ -171,7 +171,7 @@ impl Limit {
         })
     }
 
-    /// A place for one more connection, if there is one.
+    /// Reserves a slot for one more connection, if the limit allows.
     #[must_use]
     pub fn reserve(self: &Rc<Self>) -> Option<Slot> {
         if self.open.get() >= self.maximum {
@@ -189,28 +189,28 @@ impl Limit {
         self.maximum
     }
 
-    /// Connections in use, and those who wait for one.
+    /// The number of connections in use, plus the number of waiters.
     #[must_use]
     pub fn load(&self) -> usize {
         let in_use = self.open.get().saturating_sub(self.idle.get());
         in_use + self.waiters.borrow().len()
     }
 
-    /// May a newcomer take a connection or a place? Not if those that are there are promised.
+    /// Whether a newcomer may take a connection or slot. False if all free ones are reserved for waiters.
     #[must_use]
     pub fn may_pass(&self) -> bool {
         let free = self.maximum.saturating_sub(self.open.get()) + self.idle.get();
         free > self.promised.get()
     }
 
-    /// How many wait, and how long one more would.
+    /// The number of waiters, and the expected wait for one more.
     #[must_use]
     pub fn queue(&self, now: Instant) -> (usize, Option<Duration>) {
         let waiting = self.waiters.borrow().len();
         (waiting, self.estimate.get().expected(waiting, now))
     }
 
-    /// Queues up, in front if it had its turn in vain. Bounded by the sessions of the thread.
+    /// Joins the queue, `in_front` if the waiter was woken but got nothing. Bounded by the thread's sessions.
     pub fn wait(self: &Rc<Self>, in_front: bool) -> Waiter {
         let (tell, told) = oneshot::channel();
         let id = self.next_waiter.replace(self.next_waiter.get() + 1);
@@ -228,7 +228,7 @@ impl Limit {
         }
     }
 
-    /// Tells the one that has waited longest.
+    /// Wakes the longest waiter.
     pub fn wake_one(&self) {
         let Some((_, tell)) = self.waiters.borrow_mut().pop_front() else {
             self.estimate.set(WaitEstimate::default());
@@ -244,7 +244,7 @@ impl Limit {
     }
 }
 
-/// The place of one open connection; given back when dropped with it.
+/// The slot of one open connection, released when it is dropped.
 #[derive(Debug)]
 pub struct Slot {
     limit: Rc<Limit>,
@@ -269,7 +269,7 @@ impl Drop for Slot {
 #[derive(Debug)]
 pub struct Bucket {
     pub key: PoolKey,
-    /// The key's endpoint, for those who show it on other threads.
+    /// The key's endpoint, shareable with other threads for display.
     pub server: Arc<Endpoint>,
     pub limit: Rc<Limit>,
     idle: RefCell<Vec<Connection>>,
@@ -298,7 +298,7 @@ impl Bucket {
         self.take_last(|connection| connection.owner == Some(session))
     }
 
-    /// A connection that no living session used last.
+    /// Takes a connection whose last session has ended, or that has had none.
     pub fn take_unowned(&self) -> Option<Connection> {
         self.take_last(|connection| connection.owner.is_none())
     }
@@ -326,7 +326,7 @@ impl Bucket {
             .update(|idle| idle.saturating_add_signed(change));
     }
 
-    /// Takes out those that have been idle for longer than `limit`, for the caller to drop.
+    /// Removes the connections that have been idle for longer than `limit`, for the caller to drop.
     pub fn take_stale(&self, now: Instant, limit: Duration) -> Vec<Connection> {
         let mut idle = self.idle.borrow_mut();
         let fresh = idle
@@ -337,7 +337,7 @@ impl Bucket {
         idle.drain(..fresh).collect()
     }
 
-    /// Takes out those that are older than `life`, for the caller to drop.
+    /// Removes the connections that are older than `life`, for the caller to drop.
     pub fn take_old(&self, now: Instant, life: Duration) -> Vec<Connection> {
         let mut idle = self.idle.borrow_mut();
         let old: Vec<_> = idle.extract_if(.., |it| it.is_old(life, now)).collect();
@@ -357,7 +357,7 @@ impl Bucket {
         }
     }
 
-    /// The session ended: its connections are anybody's, the statements that it alone had prepared are closed.
+    /// Frees the connections of an ended session for others, and closes the statements that only it had prepared.
     pub fn forget_session(&self, session: u64, statements: &[u64]) {
         for connection in self.idle.borrow_mut().iter_mut() {
             if connection.owner == Some(session) {
@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_is_served_before_who_comes() {
+    async fn a_waiter_is_served_before_a_newcomer() {
         let limit = Limit::new(1, Gauge::default());
         assert!(limit.may_pass());
         let slot = limit.reserve().unwrap();
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_passes_the_turn_on() {
+    async fn a_dropped_waiter_passes_its_turn_to_the_next() {
         let limit = Limit::new(1, Gauge::default());
         let slot = limit.reserve().unwrap();
         let (told, gone, mut last) = (limit.wait(false), limit.wait(false), limit.wait(false));
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_came_in_vain_stays_first() {
+    async fn a_waiter_that_queues_again_in_front_is_served_first() {
         let limit = Limit::new(1, Gauge::default());
         let slot = limit.reserve().unwrap();
         let later = limit.wait(false);

@@ -35,15 +35,15 @@ use super::settings::Settings;
 use crate::net::server_tls::{ServerTls, stays_on_host};
 use crate::net::socket::{Channel, Socket};
 
-/// Time to reach a server and log in. A server that needs longer is treated as not there.
+/// The timeout for connecting and logging in. A slower server is treated as unreachable.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-/// A server whose host is gone without a word is noticed after this and a few probes, as a client is: nothing else may end the wait for an
-/// answer.
+/// TCP keepalive: a server whose host has vanished is detected after this time and a few probes. Nothing else might end
+/// the wait for its response.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
-/// Longest packet that a server may send while the router talks to it on its own account.
+/// The longest packet that a server may send in response to the router's own commands.
 const OWN_PACKET_LENGTH_MAX: usize = 1 << 20;
 
-/// The account by which the router enters servers.
+/// The account with which the router logs in to servers.
 #[derive(Clone)]
 pub struct Credentials {
     pub user: String,
@@ -56,7 +56,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// Why there is no connection.
+/// Why connecting failed.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     #[error("unreachable: {0}")]
@@ -71,7 +71,7 @@ pub enum ConnectError {
     NoTls,
     #[error("TLS with the server failed: {0}")]
     Tls(String),
-    /// Also in place of a refusal: for a user whom it does not know, a server names any plugin that it has.
+    /// This can also mean an unknown user, for which MySQL requests any plugin that it has.
     #[error("the server asks for an unknown authentication plugin")]
     Plugin,
     #[error("{0}")]
@@ -88,39 +88,39 @@ impl From<Malformed> for ConnectError {
 #[derive(Debug)]
 pub struct Connection {
     pub channel: Channel,
-    /// By which the server knows it, to be named in a KILL.
+    /// The server's connection id, as used in KILL.
     pub number: u32,
     pub capabilities: Capabilities,
-    /// Something was sent whose answer is not over.
+    /// Whether a command was sent whose response is not complete.
     pub is_busy: bool,
     pub owner: Option<u64>,
     pub settings: Rc<Settings>,
     pub schema: Option<Rc<str>>,
-    /// As whom it came; `None`: with the routers' own account.
+    /// The user that it logged in as. `None` for the routers' own account.
     pub login: Option<Login>,
-    /// The server has refused its user something that the router allows.
+    /// Whether the server has denied this user something that the router allows.
     was_denied: bool,
     pub insert_id: InsertId,
-    /// Which of its owner's statements it answered last: none, where it has another owner or the router has used it since.
+    /// The number of the owner's statement that it answered last. Zero after a change of owner or a router command.
     pub answered: u64,
-    /// State lies there that only a reset removes.
+    /// Whether it has session state that only a reset removes.
     pub needs_reset: bool,
-    /// The server was asked to report what statements change.
+    /// Whether session state tracking has been enabled on the server.
     pub is_tracked: bool,
     pub statements: Statements,
-    /// Commands without an answer that go out before the next one: closed statements.
+    /// Commands without a response (COM_STMT_CLOSE), which are sent before the next command.
     pub outstanding: Vec<u8>,
     pub opened: Instant,
     pub last_used: Instant,
     pub slot: Slot,
-    /// While it is lent: its place among those that one keyspace may use.
+    /// While it is checked out: its slot in the keyspace's share of the pool.
     pub share: Option<Slot>,
-    /// Somebody ends what it runs, over another connection. Nothing else may be sent before that is over: it would be ended
-    /// instead.
+    /// The task that is killing its statement over another connection. Nothing may be sent until that finishes, or the
+    /// KILL could hit the new command.
     pub killing: Option<JoinHandle<()>>,
 }
 
-/// What a connection is made for.
+/// The parameters of a new connection.
 #[derive(Debug, Clone)]
 pub struct ConnectOptions {
     pub endpoint: Endpoint,
@@ -130,7 +130,7 @@ pub struct ConnectOptions {
     pub schema: Option<Rc<str>>,
 }
 
-/// How the router enters servers.
+/// The credentials and TLS mode with which the router logs in to servers.
 #[derive(Debug, Clone)]
 pub struct Access {
     pub credentials: Credentials,
@@ -143,7 +143,7 @@ pub async fn connect(
     access: &Access,
     slot: Slot,
 ) -> Result<Connection, ConnectError> {
-    // Boxed: sessions, of which there are many, would keep the room for it.
+    // Boxed, or each of the many sessions would carry the memory for this future.
     let entered = timeout(CONNECT_TIME_MAX, Box::pin(enter(&options, access))).await;
     let entered = entered.unwrap_or(Err(ConnectError::TimedOut))?;
     Ok(Connection {
@@ -170,7 +170,7 @@ pub async fn connect(
     })
 }
 
-/// A server that has let the router in.
+/// A connection that has logged in.
 struct Entered {
     channel: Channel,
     number: u32,
@@ -179,7 +179,7 @@ struct Entered {
 
 async fn enter(options: &ConnectOptions, access: &Access) -> Result<Entered, ConnectError> {
     match log_in(options, access, false).await {
-        // It takes plain text from nobody, its own host included.
+        // The server requires TLS even from its own host.
         Err(ConnectError::Refused {
             code: error_code::SECURE_TRANSPORT_REQUIRED,
             ..
@@ -260,7 +260,7 @@ fn response_to(
     }
 }
 
-/// The server was asked for TLS and waits for it.
+/// Runs the TLS handshake, after the request for TLS has been sent.
 async fn begin_tls(
     mut channel: Channel,
     config: Arc<ClientConfig>,
@@ -279,7 +279,7 @@ async fn begin_tls(
     Ok(Channel::new(Socket::TlsToServer(Box::new(stream))))
 }
 
-/// What lasts is told to clients. A connection that broke, or a server that says in plain text that it stops, passes.
+/// Permanent TLS errors go to clients. A broken connection or a plain-text shutdown message counts as temporary.
 fn tls_failed(error: io::Error) -> ConnectError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
     match inner {
@@ -317,7 +317,7 @@ fn login_failed(error: LoginError, payload: &[u8]) -> ConnectError {
     }
 }
 
-/// The password for the server's eyes only: RSA-OAEP with the key it sent.
+/// Encrypts the password with RSA-OAEP, using the public key that the server sent.
 fn encrypt(pem: &[u8], plain: &[u8]) -> Result<Vec<u8>, ConnectError> {
     let unusable = ConnectError::Protocol("the server's public key cannot be used");
     let Ok(der) = SubjectPublicKeyInfoDer::from_pem_slice(pem) else {
@@ -345,7 +345,7 @@ fn refused(payload: &[u8]) -> ConnectError {
     }
 }
 
-/// What a server was about to send to a session that somebody killed may arrive here (see `kill`). It is out of turn.
+/// The error for an out-of-sequence packet, which may have been meant for a killed session (see `kill`).
 fn of_others() -> ConnectError {
     io::Error::new(
         io::ErrorKind::InvalidData,
@@ -361,7 +361,7 @@ async fn read_packet(channel: &mut Channel, sequence: u8) -> Result<Vec<u8>, Con
         if let Some(whole) = whole {
             let payload = channel.input()[HEADER_LENGTH..whole.wire_length].to_vec();
             channel.consume(whole.wire_length);
-            // A server that refuses before it greets counts as it likes.
+            // An error packet that a server sends instead of its greeting may have any sequence id.
             let is_refusal = payload.first() == Some(&0xFF);
             return match whole.first_sequence == sequence || is_refusal {
                 true => Ok(payload),
@@ -384,7 +384,7 @@ async fn write_packet(
     Ok(channel.write(&wire).await?)
 }
 
-/// An answer to a command of our own.
+/// The response to one of the router's own commands.
 #[derive(Debug, Default)]
 pub struct OwnAnswer {
     pub wire: Vec<u8>,
@@ -394,8 +394,8 @@ pub struct OwnAnswer {
 }
 
 impl Connection {
-    /// Sends commands in one go and reads an answer for each. The caller bounds the time; when it
-    /// gives up half-way the connection stays busy, so nobody uses it again.
+    /// Sends the commands together and reads a response for each. The caller sets the timeout. If it cancels halfway,
+    /// the connection stays marked as busy and is never reused.
     pub async fn exchange(
         &mut self,
         commands: &[u8],
@@ -417,7 +417,7 @@ impl Connection {
         let mut own = OwnAnswer::default();
         loop {
             let step = scanner.feed(self.channel.input())?;
-            // Nobody asks for the definitions behind it, of which there may be many.
+            // The definitions after a PREPARE's OK are not kept: they are not needed, and may be many.
             let is_kept = own.prepared.is_none();
             match step.event {
                 Some(Event::Err(error)) => {
@@ -453,14 +453,14 @@ impl Connection {
         }
     }
 
-    /// Has it been open for longer than `life`? Up to a quarter less, so that those that were opened at once do not end at once.
+    /// Whether the connection is older than `life`, less up to 25% so that connections do not all expire at once.
     #[must_use]
     pub fn is_old(&self, life: Duration, now: Instant) -> bool {
         let less = life / 64 * (self.number % 16);
         now - self.opened > life - less
     }
 
-    /// Notes an error of the server. A server reads rights when a connection comes, which may have been before it heard of a grant.
+    /// Records an access-denied error. MySQL reads privileges at login, which may have been before a GRANT.
     pub fn note_error(&mut self, code: ErrorCode) {
         let is_denial = matches!(
             code,
@@ -479,7 +479,7 @@ impl Connection {
         !self.was_denied && self.login.as_ref() == login
     }
 
-    /// Is it between two commands, with nothing left over?
+    /// Whether the connection is between two commands, with no unread input.
     #[must_use]
     pub fn is_at_boundary(&self) -> bool {
         !self.is_busy && self.channel.input().is_empty()
@@ -518,7 +518,7 @@ mod tests {
     const COLLATION: u8 = 45;
     const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 
-    /// Logs in at a server that says `first`, waits for the answer to its greeting, and says `then`.
+    /// Logs in to a mock server that sends `first`, waits for the client's response, and then sends `then`.
     async fn enter(first: Vec<u8>, then: Vec<u8>) -> Result<(), ConnectError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let options = ConnectOptions {
@@ -542,7 +542,7 @@ mod tests {
             let (mut socket, _) = listener.accept().await.unwrap();
             socket.write_all(&first).await.unwrap();
             let mut answer = [0; 512];
-            // A client that has gone is what some cases want.
+            // In some cases the client is expected to have disconnected.
             if socket
                 .read(&mut answer)
                 .await
@@ -558,9 +558,9 @@ mod tests {
         entered
     }
 
-    /// They are what a killed session was about to be told, and pass with the connection.
+    /// Such packets were meant for a killed session, and affect only this connection.
     #[tokio::test]
-    async fn packets_of_other_sessions_are_told_by_their_turn() {
+    async fn packets_of_other_sessions_are_detected_by_their_sequence_id() {
         enter(greeting(), packet(2, OK)).await.unwrap();
         let count = packet(1, &[1]);
         for (name, first, then) in [

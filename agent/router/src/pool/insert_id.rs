@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// What a session's answers said, and how often it has changed.
+/// A session's last insert id as its responses reported it, and how often it has changed.
 #[derive(Debug, Default)]
 pub struct LastInsertId {
     value: Cell<u64>,
@@ -26,7 +26,7 @@ impl LastInsertId {
         self.value.get()
     }
 
-    /// A statement changed it, to `told` unless that is 0. Returns what its connection has now.
+    /// Records that a statement changed the id, to `told` unless that is 0. Returns the connection's new state.
     pub fn change(self: &Rc<Self>, told: u64) -> InsertId {
         if told != 0 {
             self.value.set(told);
@@ -40,11 +40,11 @@ impl LastInsertId {
     }
 }
 
-/// What a connection has.
+/// The value of LAST_INSERT_ID() on a connection.
 #[derive(Debug, Clone)]
 pub enum InsertId {
     Known(u64),
-    /// What this session's statements left there when they changed it for the so manieth time.
+    /// The value that this session's statement left on the connection, at its change number `change`.
     Changed {
         session: Rc<LastInsertId>,
         change: u64,
@@ -52,7 +52,7 @@ pub enum InsertId {
 }
 
 impl InsertId {
-    /// Is it what the session expects?
+    /// Whether this is the value that the session expects.
     #[must_use]
     pub fn is_for(&self, wanted: &Rc<LastInsertId>) -> bool {
         match self {
@@ -61,7 +61,7 @@ impl InsertId {
         }
     }
 
-    /// Has nobody else what the session of the last change expects?
+    /// Whether only this connection has the current value of the session that changed it.
     #[must_use]
     pub fn is_newest(&self) -> bool {
         match self {
@@ -70,7 +70,7 @@ impl InsertId {
         }
     }
 
-    /// Lets that session know what the connection answered, unless it has changed elsewhere since.
+    /// Passes the value read from the connection to its session, unless the id has since changed elsewhere.
     pub fn tell(&self, value: u64) {
         if let Self::Changed { session, .. } = self
             && self.is_newest()
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_change_counts() {
+    fn only_the_latest_change_determines_the_last_insert_id() {
         let (session, other) = (LastInsertId::new(0), LastInsertId::new(0));
         let first = session.change(5);
         assert!(first.is_for(&session) && !first.is_for(&other));
@@ -96,7 +96,7 @@ mod tests {
         second.tell(8);
         assert_eq!(session.get(), 8);
         assert!(InsertId::Known(8).is_for(&session) && !InsertId::Known(8).is_newest());
-        // It changed, and the answer did not say to what.
+        // The id changed, but the response did not include the new value.
         let third = session.change(0);
         assert!(third.is_for(&session) && !second.is_for(&session));
         assert_eq!(session.get(), 8);

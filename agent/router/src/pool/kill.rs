@@ -18,19 +18,19 @@ use super::Pool;
 use super::bucket::Login;
 use super::connection::{ConnectError, ConnectOptions, Connection, connect};
 
-/// Connections of one router thread that end what others run. More wait: clients that leave all at once are no reason to
-/// ask the server for as many connections more.
+/// The most concurrent KILL connections per router thread. Further kills wait, so that many clients disconnecting at
+/// once do not open as many new connections.
 pub const KILLS_MAX: usize = 4;
-/// Time for it, the wait for one of the few connections included. Later than that the server is not the one to ask.
+/// The timeout for a kill, including the wait for one of the few KILL connections.
 pub const KILL_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two tries to end a statement whose session has not ended yet; each later one is twice as long.
+/// The pause between attempts to kill a statement whose server session has not ended yet. It doubles each time.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Tries. The rest of a session that needs longer, a long rollback, ends without anybody's help.
+/// The most kill attempts. A session that needs longer, as for a long rollback, ends by itself.
 const TRIES_MAX: u32 = 6;
 /// Any collation that every server has.
 const COLLATION: u8 = 45;
 
-/// What a connection runs: the server, its number there, and as whom it came.
+/// Identifies a connection to kill a statement on: its server, connection id and login.
 #[derive(Debug, Clone)]
 pub struct Running {
     endpoint: Endpoint,
@@ -50,8 +50,7 @@ impl Running {
 }
 
 impl Pool {
-    /// Begins to end what a connection runs; its answer comes all the same. The connection keeps what is returned as
-    /// `killing`.
+    /// Starts to kill a connection's statement, whose response still arrives. Store the result in its `killing` field.
     pub fn begin_to_interrupt(self: &Rc<Self>, running: Running) -> Option<JoinHandle<()>> {
         let pool = Rc::clone(self);
         Some(tokio::task::spawn_local(async move {
@@ -59,13 +58,13 @@ impl Pool {
         }))
     }
 
-    /// After the answer of a statement that was interrupted: waits until nothing can be interrupted any more. A
-    /// connection of which that is not known stays busy, so that nobody uses it again.
+    /// After an interrupted statement's response, waits until the KILL can have no further effect. If that cannot be
+    /// confirmed, the connection stays marked as busy and is never reused.
     pub async fn settle_interrupt(&self, connection: &mut Connection) {
         let Some(killing) = connection.killing.take() else {
             return;
         };
-        // What came too late for its statement would end the next one; this one may have it.
+        // A KILL that arrived too late would hit the next command, so send a PING to absorb it.
         let settle = async {
             killing.await.is_ok() && {
                 let mut ping = Vec::new();
@@ -81,8 +80,8 @@ impl Pool {
         }
     }
 
-    /// Nobody waits any more for the answer that is under way: the server would go on working for nobody. Its session finds the connection
-    /// closed once its statement is over, and counts as open until then.
+    /// Closes a connection whose response is no longer wanted, and kills its statement. The server notices the close
+    /// only when the statement ends, so the connection counts as open until then.
     pub fn abandon(self: &Rc<Self>, endpoint: &Endpoint, connection: Connection) {
         if !connection.is_busy {
             return;
@@ -97,7 +96,7 @@ impl Pool {
         });
     }
 
-    /// Ends the statement, and those that come after it while there are tries and the session is there.
+    /// Sends KILL QUERY up to `tries` times, for as long as the server session exists.
     async fn kill(&self, running: Running, tries: u32) {
         let (endpoint, number) = (running.endpoint.clone(), running.number);
         let outcome = timeout(KILL_TIME_MAX, self.kill_unbounded(running, tries)).await;
@@ -130,7 +129,7 @@ impl Pool {
                 sleep(PAUSE * (1 << (tried - 1))).await;
             }
             let answers = connection.exchange(&wire, &[Answer::Results]).await?;
-            // It is gone already, as was wanted.
+            // An error means that the session is already gone, which was the goal.
             if answers.iter().any(|answer| answer.error.is_some()) {
                 break;
             }

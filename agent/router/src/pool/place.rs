@@ -11,7 +11,7 @@ use vt_proto::topology::{Endpoint, TabletKind};
 
 use super::bucket::{Bucket, Limit, Purpose};
 
-/// Where a part of a sharded keyspace lies. A clone allocates nothing.
+/// The replica set and schema of a shard. Cloning does not allocate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     pub replica_set: Rc<ReplicaSetName>,
@@ -31,20 +31,20 @@ impl Target {
 /// A server for a session's statements, and the pool's bucket for it.
 #[derive(Debug, Clone)]
 pub struct ServerPlace {
-    /// The snapshot that said so.
+    /// The routing snapshot from which this server was chosen.
     pub snapshot: Arc<RoutingSnapshot>,
     pub replica_set: ReplicaSetName,
     pub bucket: Rc<Bucket>,
-    /// The part of the pool that its keyspace may use, where the server has other keyspaces too.
+    /// The keyspace's share of the pool, if the server also holds other keyspaces.
     pub share: Option<Rc<Limit>>,
     pub schema: Option<Rc<str>>,
-    /// Its keyspace has other shards, or may have.
+    /// Whether the keyspace has other shards, or may have.
     pub is_sharded: bool,
-    /// Another will take this primary's place soon: new writes come one by one.
+    /// Whether this primary is about to switch over, so that new writes are throttled.
     pub is_slowed: bool,
-    /// For connections to that one, if it is known.
+    /// The pool bucket for the next primary, if it is known.
     pub successor: Option<Rc<Bucket>>,
-    /// As what it was chosen: none as the primary.
+    /// The kind of replica that it was chosen as. `None` for the primary.
     pub kind: Option<TabletKind>,
 }
 
@@ -59,7 +59,7 @@ impl ServerPlace {
         matches!(self.bucket.key.purpose, Purpose::Primary(_))
     }
 
-    /// Do both lead to the same server, for the same purpose?
+    /// Whether both lead to the same server, for the same purpose.
     #[must_use]
     pub fn is_same_server(&self, other: &ServerPlace) -> bool {
         let (key, other_key) = (&self.bucket.key, &other.bucket.key);
@@ -68,7 +68,7 @@ impl ServerPlace {
             && key.purpose == other_key.purpose
     }
 
-    /// Does `snapshot` say that somebody else has taken this server's place?
+    /// Whether, according to `snapshot`, this server has lost the role that it was chosen for.
     #[must_use]
     pub fn is_replaced(&self, snapshot: &RoutingSnapshot) -> bool {
         let Some(set) = snapshot.replica_set(&self.replica_set) else {
@@ -76,7 +76,7 @@ impl ServerPlace {
         };
         match self.bucket.key.purpose {
             Purpose::Primary(epoch) => set.epoch > epoch,
-            // One that has become primary goes on with the reads that it has.
+            // A replica that has become the primary may finish its reads.
             Purpose::Read => {
                 let primary = set.primary.iter().map(|(_, mysql)| mysql);
                 let replicas = set.replicas.iter().filter(|replica| replica.healthy);

@@ -12,41 +12,41 @@ use vt_wire::packet::put_packet;
 use super::connection::Connection;
 use super::settings::Settings;
 
-/// Prepared statements on one connection; beyond it, the one that was not used for the longest time is closed, and prepared anew when
-/// it is needed. With the servers' `max_connections` this stays within their `max_prepared_stmt_count`.
+/// The most prepared statements per connection. Beyond it, the least recently used is closed, and prepared again on
+/// demand. With the servers' `max_connections`, this stays within their `max_prepared_stmt_count`.
 const STATEMENTS_MAX: usize = 128;
-/// Contents of one generation. The newer and the older one of a thread remember at most 8 MiB of texts.
+/// The entries in one cache generation. A thread's two generations hold at most 8 MiB of SQL.
 const GENERATION_LENGTH_MAX: usize = 1_024;
-/// Texts that are longer are not shared, in bytes of their packets.
+/// Statements whose PREPARE packets are longer than this are not shared.
 const SHARED_LENGTH_MAX: usize = 4 << 10;
 
-/// Longer types of parameters are counted; so many short ones as there are statements take little.
+/// Only type lists of at least this size trigger the `TYPES_LENGTH_MAX` check. Shorter ones use little memory.
 const COUNTED_TYPES_LENGTH_MIN: usize = 1 << 10;
-/// So much of types is remembered for one connection: enough for as many parameters as a statement may have.
+/// The most bytes of parameter types cached per connection: enough for a statement with the most parameters.
 const TYPES_LENGTH_MAX: usize = 256 << 10;
 
-/// What a server makes a prepared statement of.
+/// Everything that determines a prepared statement on the server. Equal contents can share one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Content {
-    /// The packets of its COM_STMT_PREPARE.
+    /// The packets of the COM_STMT_PREPARE.
     pub prepare_wire: Rc<[u8]>,
     pub schema: Option<Rc<str>>,
     pub settings: Rc<Settings>,
     pub collation: u8,
 }
 
-/// A content as a session names it.
+/// A session's reference to a [`Content`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
     pub number: u64,
-    /// It was prepared before: it may stay on servers when this session is done with it.
+    /// Whether the same content was prepared before, so that it may stay on servers after this session closes it.
     pub is_shared: bool,
-    /// With which the text was read, and where.
+    /// The settings, and the schema, under which the SQL was parsed.
     pub settings: Rc<Settings>,
     pub schema: Option<Rc<str>>,
 }
 
-/// The contents that the sessions of a thread prepared lately.
+/// The contents that a thread's sessions have prepared recently.
 #[derive(Debug, Default)]
 pub struct Contents {
     newer: BTreeMap<Content, u64>,
@@ -55,7 +55,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Names a content that is prepared: as the last time, if it is remembered.
+    /// Assigns a number to a content: the same as last time, if it is still cached.
     pub fn name(&mut self, content: Content) -> Named {
         if content.prepare_wire.len() > SHARED_LENGTH_MAX {
             return self.name_apart(content.settings, content.schema);
@@ -83,7 +83,7 @@ impl Contents {
         self.newer.insert(content, number);
     }
 
-    /// A number that nobody else gets.
+    /// Assigns a new number that is not shared.
     pub fn name_apart(&mut self, settings: Rc<Settings>, schema: Option<Rc<str>>) -> Named {
         self.last_number += 1;
         Named {
@@ -99,23 +99,23 @@ impl Contents {
 #[derive(Debug)]
 struct OnServer {
     id: u32,
-    /// The types of parameters that it was executed with last; `None` before its first execution.
+    /// The parameter types of the last execution. `None` before the first.
     types: Option<Vec<u8>>,
-    /// With which use it was told them.
+    /// The value of the use counter when `types` were sent.
     told_at: u64,
     used_at: u64,
 }
 
-/// One that is about to be used.
+/// A prepared statement that is about to be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InUse {
     pub number: u64,
     pub id: u32,
-    /// The server has the types of its parameters from an execution before.
+    /// Whether the server already has the parameter types from an earlier execution.
     pub knows_types: bool,
 }
 
-/// What was prepared on one connection, by the numbers of the contents.
+/// The statements prepared on one connection, by content number.
 #[derive(Debug, Default)]
 pub struct Statements {
     known: BTreeMap<u64, OnServer>,
@@ -123,7 +123,7 @@ pub struct Statements {
 }
 
 impl Statements {
-    /// The server's word for a statement that is about to be used, with parameters of these types.
+    /// Marks a statement as used, and returns its server id and whether the server already has these `types`.
     pub fn use_of(&mut self, number: u64, types: &[u8]) -> Option<InUse> {
         let statement = self.known.get_mut(&number)?;
         self.uses += 1;
@@ -135,7 +135,7 @@ impl Statements {
         })
     }
 
-    /// An execution that is about to go out tells the server these types. What is not remembered it is told again.
+    /// Records that an execution is about to send these types. Types that are not cached are sent again next time.
     pub fn bind(&mut self, number: u64, types: &[u8]) {
         if types.len() >= COUNTED_TYPES_LENGTH_MIN
             && self.types_length() + types.len() > TYPES_LENGTH_MAX
@@ -155,7 +155,7 @@ impl Statements {
         types.map(Vec::len).sum()
     }
 
-    /// An error was the answer to the last use: the server may not have taken types that came with it.
+    /// After an error, forgets the types sent with the last execution, since the server may not have accepted them.
     pub fn doubt_types(&mut self) {
         let told = self.known.values_mut().find(|it| it.told_at == self.uses);
         if let Some(statement) = told {
@@ -163,12 +163,12 @@ impl Statements {
         }
     }
 
-    /// The server has forgotten it.
+    /// Removes a statement that the server no longer knows.
     pub fn forget(&mut self, number: u64) {
         self.known.remove(&number);
     }
 
-    /// The server has forgotten all.
+    /// Removes all statements, once the server has dropped them.
     pub fn clear(&mut self) {
         self.known.clear();
     }
@@ -181,7 +181,7 @@ impl Statements {
 }
 
 impl Connection {
-    /// The server has prepared a statement. Others are closed until there is room for it, but none of `kept`.
+    /// Records a newly prepared statement. Closes the least recently used ones, except `kept`, to make room.
     pub fn add_statement(&mut self, number: u64, id: u32, kept: &[u64]) {
         self.close_statement(number);
         while self.statements.known.len() >= STATEMENTS_MAX
@@ -199,7 +199,7 @@ impl Connection {
         self.statements.known.insert(number, statement);
     }
 
-    /// Closes a prepared statement with the next command that goes out.
+    /// Queues a COM_STMT_CLOSE, which is sent with the next command.
     pub fn close_statement(&mut self, number: u64) {
         if let Some(statement) = self.statements.known.remove(&number) {
             let close = command::encode(CommandByte::STMT_CLOSE, &statement.id.to_le_bytes());
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_text_read_in_the_same_way_has_one_number() {
+    fn the_same_sql_schema_and_settings_get_the_same_number() {
         let mut contents = Contents::default();
         let first = contents.name(content("a", "shop"));
         assert!(!first.is_shared);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_prepared_any_more_is_forgotten() {
+    fn contents_that_are_no_longer_prepared_are_evicted() {
         let mut contents = Contents::default();
         let often = contents.name(content("often", "shop")).number;
         let once = contents.name(content("once", "shop")).number;
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_known_from_their_first_execution_on() {
+    fn parameter_types_count_as_known_only_after_an_execution_sends_them() {
         let mut statements = Statements::default();
         let statement = OnServer {
             id: 7,
@@ -273,12 +273,12 @@ mod tests {
         statements.known.insert(1, statement);
         for types in [&[][..], &[8, 0]] {
             let mut knows = || statements.use_of(1, types).unwrap().knows_types;
-            // To ask is not to tell: the execution may be refused before it goes out.
+            // `use_of` alone records no types, because the execution may be refused before it is sent.
             assert!(!knows() && !knows(), "{types:?}");
             statements.bind(1, types);
             assert!(statements.use_of(1, types).unwrap().knows_types);
         }
-        // An error that came with no types says nothing of them.
+        // An error after an execution that sent no types leaves them known.
         statements.doubt_types();
         assert!(statements.use_of(1, &[8, 0]).unwrap().knows_types);
         statements.bind(1, &[5, 0]);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_connections_remember_of_types_has_a_bound() {
+    fn the_parameter_types_cached_per_connection_are_bounded() {
         let mut statements = Statements::default();
         for (number, length, others_are_known) in [
             (1, 10, true),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_was_not_used_for_the_longest_time_goes_first() {
+    fn the_least_recently_used_statement_is_evicted_first() {
         let mut statements = Statements::default();
         for number in 1..=3 {
             let statement = OnServer {

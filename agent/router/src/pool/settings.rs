@@ -9,11 +9,11 @@ use vt_wire::collation;
 /// Name and value of every system variable that the session changed.
 pub type Settings = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The router sets this for the steps of one write, too often to take it back by a reset.
+/// The router sets this variable for the steps of a write, too often to undo it with a connection reset.
 pub const CLOCK: &[u8] = b"timestamp";
 
-/// Variables that the server is asked to report when a statement sets them, in order. Not `*`: that
-/// reports the number of every statement as well. A session that sets any other keeps its connection.
+/// The variables that the server is asked to track, sorted. `*` would also report every statement's id. A session that
+/// sets any other variable is pinned to its connection.
 const TRACKED: [&str; 89] = [
     "auto_increment_increment",
     "auto_increment_offset",
@@ -106,7 +106,7 @@ const TRACKED: [&str; 89] = [
     "windowing_use_high_precision",
 ];
 
-/// Of these a server tells every client that wants to be told anything, until the client chooses others.
+/// The variables that MySQL reports by default to a client with session tracking, until it chooses others.
 const TOLD: [&str; 5] = [
     "autocommit",
     "character_set_client",
@@ -115,24 +115,24 @@ const TOLD: [&str; 5] = [
     "time_zone",
 ];
 
-/// Is a client told of a change of the variable, without having asked for it by name?
+/// Whether MySQL reports changes of this variable to clients by default.
 #[must_use]
 pub fn is_told(name: &[u8]) -> bool {
     TOLD.iter().any(|told| told.as_bytes() == name)
 }
 
-/// What a statement sets that the server does not report: nothing but the same connection keeps it.
+/// Which untracked state a statement sets. Such state survives only on the same connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Untracked {
     #[default]
     Nothing,
     Variables,
-    /// Which variables are reported, among others perhaps.
+    /// The statement sets `session_track_system_variables`, and perhaps other variables.
     Reports,
 }
 
 impl Untracked {
-    /// Of a statement that sets this variable.
+    /// Classifies a statement that sets the variable `name`.
     #[must_use]
     pub fn by(name: &[u8]) -> Self {
         match name {
@@ -143,7 +143,7 @@ impl Untracked {
     }
 }
 
-/// Does the server report a change of the variable, so that it can be set anew elsewhere?
+/// Whether the server reports changes of the variable, so that it can be set again on another connection.
 #[must_use]
 pub fn is_tracked(name: &[u8]) -> bool {
     TRACKED
@@ -151,13 +151,13 @@ pub fn is_tracked(name: &[u8]) -> bool {
         .is_ok()
 }
 
-/// Can the value be written as a literal that every sql_mode reads alike?
+/// Whether the value can be written as a literal that means the same under every `sql_mode`.
 #[must_use]
 pub fn is_replayable(value: &[u8]) -> bool {
     value.iter().all(|byte| *byte != b'\\' && *byte != b'\0')
 }
 
-/// The assignment that asks for the reports, also of what the session writes, and of what triggers leave behind.
+/// The assignments that enable tracking of variables, of the session's GTIDs, and of state that triggers leave.
 #[must_use]
 pub fn track_assignment() -> String {
     format!(
@@ -166,7 +166,7 @@ pub fn track_assignment() -> String {
     )
 }
 
-/// Appends `@@SESSION.name = value` for each of `wanted` that `present` has not; returns how many.
+/// Appends `@@SESSION.name = value` for each setting of `wanted` that differs from `present`. Returns how many.
 pub fn put_assignments(out: &mut Vec<u8>, wanted: &Settings, present: Option<&Settings>) -> usize {
     let mut count = 0;
     for (name, value) in wanted {
@@ -185,8 +185,8 @@ pub fn put_assignments(out: &mut Vec<u8>, wanted: &Settings, present: Option<&Se
     count
 }
 
-/// The assignments that take back each variable of `present` that `wanted` lacks, without a reset. They must run before those of
-/// `wanted`. The default of a character set is the one of the client's handshake, and not the server's.
+/// The assignments that restore defaults, without a reset, for the variables of `present` that `wanted` lacks. They
+/// must run before those of `wanted`. Character sets default to the client's handshake, not the server's.
 #[must_use]
 pub fn default_assignments(present: &Settings, wanted: &Settings, handshake: u8) -> Vec<Vec<u8>> {
     let extra = present.keys().filter(|it| !wanted.contains_key(*it));
@@ -213,7 +213,7 @@ fn put_value(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     } else if is_number(value) {
         out.extend_from_slice(value);
     } else {
-        // Else it would be converted into the `character_set_connection` that the session before has left.
+        // Without the introducer, the value would be converted to the previous session's `character_set_connection`.
         out.extend_from_slice(b"_utf8mb4'");
         for byte in value {
             if *byte == b'\'' {
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_is_set() {
+    fn only_variables_that_differ_are_set() {
         let present = settings(&[("autocommit", "OFF"), ("time_zone", "SYSTEM")]);
         let wanted = settings(&[
             ("autocommit", "OFF"),
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_replayed() {
+    fn untracked_variables_and_values_with_backslashes_cannot_be_replayed() {
         assert!(TRACKED.is_sorted());
         assert!(is_tracked(b"sql_mode") && !is_tracked(b"timestamp"));
         assert_eq!(Untracked::by(b"time_zone"), Untracked::Nothing);

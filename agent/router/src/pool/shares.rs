@@ -21,7 +21,7 @@ fn reserve(connections: usize) -> usize {
 
 #[derive(Debug, Default)]
 pub struct Shares {
-    /// From which `crowded` was made.
+    /// The snapshot from which `crowded` was computed.
     snapshot: Option<Arc<RoutingSnapshot>>,
     /// Replica sets with more than one keyspace.
     crowded: BTreeSet<ReplicaSetName>,

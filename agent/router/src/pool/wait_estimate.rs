@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Turns that the average follows.
+/// The number of turns in the moving average.
 const TURNS_AVERAGED: u32 = 16;
-/// A queue that has seen fewer is not judged.
+/// No estimate is made before this many turns.
 const TURNS_MIN: u32 = 8;
 
-/// The pace of a queue, for as long as somebody waits in it.
+/// The speed of a queue, measured while it has waiters.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct WaitEstimate {
     count: u32,
     last: Option<Instant>,
-    /// Between two turns.
+    /// The average time between two turns.
     pause: Duration,
 }
 
 impl WaitEstimate {
-    /// Somebody's turn has come.
+    /// Records that a waiter got its turn.
     pub fn note(&mut self, now: Instant) {
         if let Some(last) = self.last.replace(now) {
             self.count = self.count.saturating_add(1);
@@ -30,11 +30,11 @@ impl WaitEstimate {
         }
     }
 
-    /// After how long it would be the turn of a newcomer with so many before him. `None`: nobody can tell yet.
+    /// The expected wait behind `before` other waiters. `None` if there is too little data yet.
     #[must_use]
     pub fn expected(&self, before: usize, now: Instant) -> Option<Duration> {
         let last = self.last.filter(|_| self.count >= TURNS_MIN)?;
-        // A queue that has stopped is slower than it was.
+        // If the queue has stalled, use the time since the last turn instead of the average.
         let pause = self.pause.max(now - last);
         Some(pause.saturating_mul(u32::try_from(before).unwrap_or(u32::MAX).saturating_add(1)))
     }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_long_as_the_last_turns_took() {
+    fn the_expected_wait_follows_the_average_time_between_turns() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut estimate = WaitEstimate::default();
@@ -57,7 +57,7 @@ mod tests {
             let expected = Some(Duration::from_millis(expected_ms));
             assert_eq!(estimate.expected(before, at(now_ms)), expected);
         }
-        // It gets slower, and the average follows.
+        // The queue slows down, and the average follows.
         for number in 1..=100 {
             estimate.note(at(80 + number * 50));
         }

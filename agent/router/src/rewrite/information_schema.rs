@@ -17,10 +17,10 @@ use crate::state::Database;
 use crate::users::Needs;
 
 pub const INFORMATION_SCHEMA: &str = "information_schema";
-/// Keyspaces that a refusal names.
+/// The most keyspaces that an error message lists.
 const NAMED_MAX: usize = 3;
 
-/// How a query gets to the keyspace that it asks about.
+/// The database, target and SQL with which a query runs in the keyspace that it asks about.
 pub struct Detour {
     pub database: Database,
     pub target: Target,
@@ -32,12 +32,12 @@ pub struct Detour {
 struct AskedKeyspace<'a> {
     keyspace: &'a KeyspaceRoute,
     shard: &'a ShardRoute,
-    /// It asks for the shard's own schema, as readers of the binary log do.
+    /// Whether the query names the shard's own schema, as binary log readers do.
     is_shard: bool,
 }
 
 impl AskedKeyspace<'_> {
-    /// Whether its server knows it under another name.
+    /// Whether the schema has another name on the server than in the query.
     fn is_renamed(&self) -> bool {
         !self.is_shard && is_sharded(self.keyspace)
     }
@@ -61,7 +61,7 @@ fn asked<'a>(
     includes: impl Fn(&str) -> bool,
     may_read: impl Fn(&str) -> bool,
 ) -> Vec<AskedKeyspace<'a>> {
-    // A session in a sharded keyspace sees no shards. One that has chosen shards sees them, and not their keyspace.
+    // A session in a sharded keyspace sees no shard schemas. One that targets shards sees them, but not their keyspace.
     let (hides_shards, chosen) = match database {
         Some(Database::Keyspace { name, .. }) => {
             (snapshot.keyspace(name).is_some_and(is_sharded), None)
@@ -91,7 +91,7 @@ fn asked<'a>(
     all
 }
 
-/// The keyspace in which a query has to run. `None`: the server to which it goes anyway has the whole answer.
+/// The keyspace in which a query has to run. `None` if the query's usual server has the whole result.
 fn choose<'a>(
     snapshot: &'a RoutingSnapshot,
     (database, named): (Option<&Database>, &[String]),
@@ -101,7 +101,7 @@ fn choose<'a>(
     let own = database.map(Database::name);
     let is_named = |name: &str| own == Some(name) || named.iter().any(|it| it == name);
     let has_one_set = snapshot.replica_sets.len() < 2;
-    // Whether a table that no condition limits stands for the usual server's keyspaces only.
+    // Whether a table without a schema condition is taken to cover only the keyspaces on the usual server.
     let is_placed = has_one_set
         || (subject.may_be_partial && subject.is_limited())
         || snapshot
@@ -152,7 +152,7 @@ fn is_plain_read(is_read_only: bool, traits: Traits) -> bool {
 }
 
 impl Rewriter<'_> {
-    /// `None` for nearly every statement: it goes the usual way.
+    /// The detour for an `information_schema` query about another keyspace. `None` for nearly every statement.
     pub fn detour_of(
         &self,
         analysis: &Analysis,
@@ -199,7 +199,7 @@ impl Rewriter<'_> {
         }))
     }
 
-    /// The values of a COM_STMT_EXECUTE may say which keyspace it asks about.
+    /// The detour for a COM_STMT_EXECUTE, whose parameter values may name the keyspace that it asks about.
     pub fn detour_of_execution(
         &self,
         payload: &[u8],

@@ -3,19 +3,19 @@
 use vt_sql::{LexOptions, value::string};
 use vt_wire::values::Value;
 
-/// Longer binary values stand in quotes: in hexadecimal, what fits into a packet as a parameter would not fit as a literal.
+/// Longer binary values are written in quotes. In hexadecimal, a value that fit into a packet might no longer fit.
 const HEX_LENGTH_MAX: usize = 1 << 10;
 
-/// How texts are written for a session.
+/// Writes values as literals for one session's settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Writer<'a> {
     pub options: LexOptions,
-    /// The character set in which texts come.
+    /// The character set in which the client sends strings.
     pub charset: &'a str,
 }
 
 impl Writer<'_> {
-    /// A parameter of a prepared statement.
+    /// Formats a prepared statement's parameter as a literal.
     #[must_use]
     pub fn value(&self, value: &Value) -> Vec<u8> {
         let plain = |text: String| text.into_bytes();
@@ -25,9 +25,9 @@ impl Writer<'_> {
             Value::Unsigned(number) => plain(number.to_string()),
             Value::Float(number) => plain(format!("{number:e}")),
             Value::Decimal(digits) if is_decimal(digits) => digits.clone(),
-            // The client chooses these bytes: they must stay a value.
+            // The client controls these bytes, so an invalid decimal is quoted to prevent SQL injection.
             Value::Decimal(text) => self.text(text),
-            // Drivers bind bytes as strings, too, and a VECTOR takes no text.
+            // Drivers also bind binary data as strings, and a VECTOR column rejects text.
             Value::Text(bytes)
                 if self.charset.starts_with("utf8") && str::from_utf8(bytes).is_err() =>
             {
@@ -51,7 +51,7 @@ impl Writer<'_> {
 
     fn text(&self, text: &[u8]) -> Vec<u8> {
         if !self.options.charset.is_ascii_safe() {
-            // A byte of a quote or a backslash may be half of a character there.
+            // In this character set, a quote or backslash byte may be half of a character.
             return string(self.charset, text).into_bytes();
         }
         let mut out = Vec::with_capacity(text.len() + 2);

@@ -18,7 +18,7 @@ fn moving_tables(keyspace: &KeyspaceRoute) -> impl Iterator<Item = (&str, u32)> 
     all.filter_map(|it| Some((it.table.as_str(), it.table_switches?)))
 }
 
-/// SHOW TABLES as a query. The parked copies of `moved` are listed under their own names, and others are left out.
+/// Rewrites SHOW TABLES as a query. Parked copies of `moved` appear under their real names; others are left out.
 fn listing(words: &Words<'_>, options: &LexOptions, keyspace: &str, moved: &[&str]) -> Vec<u8> {
     let literal = |text: &str| string("utf8mb4", text.as_bytes());
     let mut name = format!("CASE WHEN INSTR(table_name, '{PARKED_PREFIX}') <> 1 THEN table_name");
@@ -57,7 +57,7 @@ fn listing(words: &Words<'_>, options: &LexOptions, keyspace: &str, moved: &[&st
     .concat()
 }
 
-/// LOCK TABLES with the keyspace of every table, if `home` gives another one for any of them.
+/// Rewrites LOCK TABLES with every table qualified by its keyspace, if `home` says that any of them has moved.
 fn locking(
     words: &Words<'_>,
     own: &str,
@@ -148,7 +148,7 @@ impl Rewriter<'_> {
         Ok(text)
     }
 
-    /// A keyspace that leads UNLOCK TABLES to the session's locks, if they are not where its own keyspace is.
+    /// A keyspace that routes UNLOCK TABLES to the server with the session's locks, if its own keyspace is elsewhere.
     fn keyspace_at_locks(&self, snapshot: &RoutingSnapshot) -> Option<String> {
         let state = self.state;
         let lease = state
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locks_follow_a_moved_table() {
+    fn lock_tables_is_rewritten_for_a_moved_table() {
         for (sql, expected) in [
             (
                 "LOCK TABLES item WRITE, old.item AS i READ",

@@ -16,7 +16,7 @@ use crate::state::State;
 /// A statement's text with the values of one execution.
 pub struct Bound {
     pub sql: Vec<u8>,
-    /// Up to here it is the client's text.
+    /// The offset of the first substituted value. Up to there, `sql` equals the client's text.
     pub first: usize,
     pub wants_cursor: bool,
 }
@@ -55,7 +55,7 @@ pub(super) fn values(
     Ok((parsed.values(count, types, &long, capabilities)?, flags))
 }
 
-/// The text with each `?` replaced, and where the first stood.
+/// The SQL with each `?` replaced by its value, and the offset of the first one.
 fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) {
     let mut first = sql.len();
     let charset = state.charset();
@@ -84,7 +84,7 @@ fn with_values(state: &State, sql: &[u8], values: &[Value]) -> (Vec<u8>, usize) 
     (out, first)
 }
 
-/// What was sent before the execution, by the number of its parameter.
+/// The long data sent before the execution, by parameter index.
 fn long_data(wire: &[u8]) -> Result<BTreeMap<u16, Vec<u8>>, Malformed> {
     let mut found: BTreeMap<u16, Vec<u8>> = BTreeMap::new();
     let (mut rest, mut last) = (wire, None);
@@ -92,7 +92,7 @@ fn long_data(wire: &[u8]) -> Result<BTreeMap<u16, Vec<u8>>, Malformed> {
         let end = (HEADER_LENGTH + header.length).min(rest.len());
         let payload = &rest[HEADER_LENGTH..end];
         match last {
-            // A command of several packets.
+            // This packet continues a command that spans several packets.
             Some(parameter) => found
                 .entry(parameter)
                 .or_default()

@@ -19,19 +19,19 @@ use crate::users::Needs;
 /// MySQL's ER_PARSE_ERROR.
 const SYNTAX_ERROR: u16 = 1064;
 
-/// A client's text in UTF-8, and how its session reads it.
+/// A client's SQL in UTF-8, with its session's parser settings.
 pub struct Text<'a> {
     pub sql: &'a [u8],
     pub options: &'a LexOptions,
     pub modes: Modes,
     pub database: Option<&'a Database>,
-    /// The keyspaces that it names.
+    /// The keyspaces that the SQL names.
     pub named: &'a [String],
     /// Whether the vschema of this keyspace has two tables of these names, which differ only in case.
     pub are_distinct: &'a dyn Fn(&str, &str, &str) -> bool,
 }
 
-/// Decides anew about a text that needs this, and that [`super::check`] has refused with `refusal`.
+/// Rechecks, against table grants, a text that [`super::check`] has refused with `refusal`.
 pub fn check(
     user: &User,
     needed: Needs,
@@ -69,14 +69,14 @@ pub fn check(
             }
         }
     }
-    // Statements of the router's own, such as ALTER VSCHEMA, need more than their text shows.
+    // Statements that the router handles itself, such as ALTER VSCHEMA, need more rights than their text shows.
     if found.with(needed) != found {
         return Err(refusal);
     }
     Ok(())
 }
 
-/// What a user may do with one table. Case is ignored, because the servers may ignore it; if not, they refuse.
+/// A user's rights on one table. Case is ignored, because the servers may ignore it; if they do not, they refuse.
 fn rights_on(user: &User, keyspace: &str, table: &str, text: &Text<'_>) -> Rights {
     let is_it = |granted: &str| {
         granted == table
@@ -88,7 +88,7 @@ fn rights_on(user: &User, keyspace: &str, table: &str, text: &Text<'_>) -> Right
 }
 
 fn check_use(user: &User, used: &Use, text: &Text<'_>) -> Result<(), RouterError> {
-    // Without a keyspace the router finds the table by the vschemas, and checks the new text.
+    // Without a keyspace, the router finds the table through the vschemas, and then checks the rewritten text.
     let Some(keyspace) = used
         .keyspace
         .as_deref()
@@ -110,7 +110,7 @@ fn check_use(user: &User, used: &Use, text: &Text<'_>) -> Result<(), RouterError
     Err(missing(user, used.needs.without(held).to_string(), &place))
 }
 
-/// For a statement that names no table, or whose answer a server limits to the tables on which the account has privileges.
+/// Checks a statement that names no table, or whose result MySQL filters by the account's table privileges.
 fn check_keyspaces(user: &User, any_of: Rights, text: &Text<'_>) -> Result<(), RouterError> {
     let named = text.named.iter().map(String::as_str);
     for keyspace in text.database.map(Database::name).into_iter().chain(named) {
@@ -126,7 +126,7 @@ fn check_keyspaces(user: &User, any_of: Rights, text: &Text<'_>) -> Result<(), R
     Ok(())
 }
 
-/// What a user may do with a table of this name, in any case of its letters.
+/// A user's rights on a table of this name, ignoring case.
 #[must_use]
 pub fn rights_on_any_spelling(user: &User, keyspace: &str, table: &str) -> Rights {
     let granted = user
@@ -135,7 +135,7 @@ pub fn rights_on_any_spelling(user: &User, keyspace: &str, table: &str) -> Right
     granted.fold(user.rights_in(keyspace), |all, it| all.with(it.1))
 }
 
-/// As SHOW GRANTS names them.
+/// The MySQL privilege names for these rights, as in SHOW GRANTS.
 pub(super) fn privileges(rights: Rights) -> String {
     let words = [
         (rights.read, "SELECT, SHOW VIEW"),

@@ -19,7 +19,7 @@ pub(super) fn user(grants: &[(&str, &str)]) -> User {
 }
 
 #[test]
-fn what_statements_need() {
+fn each_kind_of_statement_needs_the_expected_rights() {
     for (sql, needed) in [
         ("SELECT 1", ""),
         ("SELECT @@version, NOW()", ""),
@@ -82,7 +82,7 @@ fn what_statements_need() {
 }
 
 #[test]
-fn what_needs_rights_everywhere() {
+fn server_wide_statements_need_rights_on_all_keyspaces() {
     for sql in [
         "SET GLOBAL max_connections = 1",
         "SET PERSIST max_connections = 1",
@@ -101,7 +101,7 @@ fn what_needs_rights_everywhere() {
     }
 }
 
-/// Checked as a session does it.
+/// Checks a statement's rights as a session does.
 fn run(user: &User, database: &str, sql: &str) -> Result<(), RouterError> {
     let database = match database {
         "" => None,
@@ -120,7 +120,7 @@ fn run(user: &User, database: &str, sql: &str) -> Result<(), RouterError> {
     check(user, all, database.as_ref(), &schemas, sql)
 }
 
-/// User, database, text, and a part of the error it must meet; empty: it must be allowed.
+/// User, database, SQL, and a part of the expected error (empty if the statement must be allowed).
 type Case<'a> = (&'a User, &'static str, &'static str, &'static str);
 
 fn check_all(cases: &[Case<'_>]) {
@@ -137,7 +137,7 @@ fn check_all(cases: &[Case<'_>]) {
 }
 
 #[test]
-fn who_may_run_what() {
+fn users_may_run_only_the_statements_that_their_rights_allow() {
     let reader = user(&[("shop", "read")]);
     let writer = user(&[("shop", "read,write"), ("stock", "read")]);
     check_all(&[
@@ -211,7 +211,7 @@ fn who_may_run_what() {
 }
 
 #[test]
-fn only_names_count_as_hidden_tables_of_information_schema() {
+fn only_identifiers_match_the_restricted_tables_of_information_schema() {
     let reader = user(&[("shop", "read")]);
     let own =
         "SELECT @@innodb_page_size FROM information_schema.tables WHERE table_name = 'processlog'";
@@ -223,7 +223,7 @@ fn only_names_count_as_hidden_tables_of_information_schema() {
 }
 
 #[test]
-fn rights_everywhere_and_nowhere() {
+fn global_grants_apply_to_every_keyspace_and_no_grants_to_none() {
     let everywhere = user(&[("*", "read"), ("stock", "ddl")]);
     let admin = user(&[("*", "admin")]);
     let nobody = user(&[]);
@@ -244,9 +244,9 @@ fn rights_everywhere_and_nowhere() {
     ]);
 }
 
-/// Without a place that is known, what is more than reading may happen anywhere.
+/// If no keyspace is known, anything but a read could affect any keyspace.
 #[test]
-fn what_has_no_place_is_needed_everywhere() {
+fn a_write_without_a_known_keyspace_needs_global_rights() {
     let owner = user(&[("shop", "read,write,ddl")]);
     let trusted = user(&[("*", "read,write,ddl")]);
     let runs_text = "PREPARE s FROM 'DROP TABLE stock.t'";
@@ -271,7 +271,7 @@ fn what_has_no_place_is_needed_everywhere() {
 }
 
 #[test]
-fn who_may_enter_where() {
+fn a_user_may_select_only_databases_with_rights_and_information_schema() {
     let reader = user(&[("shop", "read")]);
     for (database, may) in [
         ("shop", true),

@@ -1,8 +1,8 @@
 //! Decides who may list and end an application's prepared XA transaction. Pure.
 //!
-//! MySQL knows no owner of an XID. So the router inserts a row into `vitrail.commit_decisions` within the transaction,
-//! which therefore survives whatever the transaction survives. Until the commit, only READ UNCOMMITTED sees the row.
-//! After it, agents delete the row like a receipt.
+//! MySQL records no owner for an XID. So the router inserts a row into `vitrail.commit_decisions` within the
+//! transaction, and the row survives whatever the transaction survives. Until the commit, only READ UNCOMMITTED sees
+//! the row. Afterwards agents delete it, as they do the rows of finished atomic commits.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use vt_proto::atomic_commit::{DECISIONS, FORMAT, SCHEMA};
@@ -12,12 +12,12 @@ use vt_sql::cursor::{Cursor, Item};
 use vt_sql::value::hex;
 use vt_sql::{LexOptions, Lexer, TokenKind, digits_value, string_value};
 
-/// Begins the column `participants`. No replica set has such a name, so older readers see no participant.
+/// The prefix of the column `participants`. No replica set has this name, so older versions see no participant.
 const OWNER: &str = "+owner";
-/// The rest of a row's id is random, because an application may use one XID again and again.
+/// How many digits of a row's id come from the XID. The rest is random, since applications may reuse an XID.
 const KEY_DIGITS: usize = 24;
 
-/// What the ids of an XID's rows begin with.
+/// The common prefix of the ids of one XID's rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key(String);
 
@@ -29,7 +29,7 @@ impl Key {
         Self(digits)
     }
 
-    /// Of `XA START`, `XA COMMIT` and the like. `None`: the statement has no valid XID.
+    /// The key for the XID in `XA START`, `XA COMMIT` and so on. `None` if the statement has no valid XID.
     #[must_use]
     pub fn of_statement(sql: &[u8], options: &LexOptions) -> Option<Self> {
         let items = Vec::from_iter(Cursor::new(sql, 0, options).skip(2).take(5));
@@ -48,7 +48,7 @@ impl Key {
         }))
     }
 
-    /// Of a row of `XA RECOVER`, with or without `CONVERT XID`.
+    /// The key for a row of `XA RECOVER`, with or without `CONVERT XID`.
     #[must_use]
     pub fn of_row([format, global, branch, data]: [&[u8]; 4]) -> Option<Self> {
         let length = |field| usize::try_from(format_id(field)?).ok();
@@ -117,7 +117,7 @@ pub struct OwnerRow {
 }
 
 impl OwnerRow {
-    /// A transaction manager may recover with another user than it works with.
+    /// Allows the owner and any writer of the keyspace, since a transaction manager may recover as another user.
     #[must_use]
     pub fn allows(&self, user: &User) -> bool {
         let names = self.participants.split(' ').skip(1);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_open_to_its_user_and_to_the_writers_of_its_keyspace() {
+    fn an_xa_transaction_may_be_ended_by_its_user_and_by_writers_of_its_keyspace() {
         let xid = key("XA COMMIT 'a'").unwrap();
         let open_to = |rows: &[OwnerRow], committed: &[OwnerRow]| {
             [("ann", "other"), ("manager", "shop"), ("bob", "blog")]
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_delete_a_committed_row_like_a_receipt() {
+    fn an_owner_row_parses_as_a_commit_decision_without_participants() {
         use vt_proto::atomic_commit::{CommitId, participants};
         let row = row("ann,main", "main", 7);
         assert!(CommitId::parse(row.id.as_bytes()).is_some());

@@ -18,13 +18,13 @@ use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::statement_log::audit::{Audit, AuditResult, Entry, Event, denies_access};
 use crate::state::{Database, State};
 
-/// Of a statement in a line.
+/// The maximum length of a statement in an audit line.
 const STATEMENT_LENGTH_MAX: usize = 4 << 10;
-/// Of a name that a client has sent.
+/// The maximum length of a client-supplied name in an audit line.
 const NAME_LENGTH_MAX: usize = 256;
-/// So much of a command's text is kept in case it is refused. It fits into a lent buffer.
+/// How much of a command's text is kept in case it is refused. This fits into a pooled buffer.
 const KEPT_LENGTH_MAX: usize = 16 << 10;
-/// Further statements of one query are logged before they run.
+/// Once a query's drafted lines exceed this size, its further statements are logged before they run.
 const DRAFTS_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct AuditTrail {
@@ -32,16 +32,16 @@ pub(super) struct AuditTrail {
     proxy: Option<SocketAddr>,
     pub is_encrypted: bool,
     logs_all: bool,
-    /// From then on every EXECUTE gets a line, because it may run that DDL.
+    /// Whether the session has prepared DDL. From then on every EXECUTE is logged, because it may run that DDL.
     has_prepared_ddl: bool,
     drafts: Vec<Entry>,
     drafts_bytes: usize,
-    /// The running command. Empty: its lines are written.
+    /// The name of the running command. Empty once its lines are written.
     command: &'static str,
     kept: Vec<u8>,
     is_cut: bool,
     has_several: bool,
-    /// The router refuses such a command whoever sends it.
+    /// Whether the router refuses this command for every user.
     is_forbidden: bool,
 }
 
@@ -92,7 +92,7 @@ impl AuditTrail {
         }
     }
 
-    /// Why a statement gets a line even if it is not refused. `prepared`: it is PREPARE, of this text.
+    /// Why a statement is logged even if it is not refused. For a PREPARE, `prepared` is the kind of its SQL.
     fn event_of(&mut self, kind: &Kind, prepared: Option<&Kind>) -> Option<Event> {
         let prepares_ddl = prepared.is_some_and(is_ddl);
         self.has_prepared_ddl |= prepares_ddl;
@@ -104,14 +104,14 @@ impl AuditTrail {
     }
 }
 
-/// A router that stops drops its sessions in the middle of their commands.
+/// Writes the pending lines, because a stopping router drops its sessions in the middle of their commands.
 impl Drop for AuditTrail {
     fn drop(&mut self) {
         self.write(AuditResult::Unknown, None);
     }
 }
 
-/// `Other` includes the router's own REVERT VITESS_MIGRATION, and whatever else a server may know and the router does not.
+/// `Other` counts as DDL: it includes REVERT VITESS_MIGRATION, and any statement that the router does not know.
 fn is_ddl(kind: &Kind) -> bool {
     matches!(
         kind,
@@ -163,7 +163,7 @@ impl AuditTrail {
         }
     }
 
-    /// A client has said who it is. A connection that ends before, such as a health check, gets no line.
+    /// Drafts the login line once a client has sent its user name. Earlier disconnects, like health checks, get none.
     pub(super) fn claim(&mut self, state: &State, user: &[u8], database: &[u8]) {
         if self.command.is_empty() {
             self.command = "Connect";
@@ -175,7 +175,7 @@ impl AuditTrail {
         });
     }
 
-    /// A client that leaves without an answer may have learned already that its password is wrong.
+    /// Logs a login's outcome. A disconnect is a failure: the client may have learned that its password is wrong.
     pub(super) fn end_login(
         &mut self,
         state: &State,
@@ -191,7 +191,7 @@ impl AuditTrail {
         self.command = "";
     }
 
-    /// The statements of a query that runs one by one come here again, and replace the drafts of the whole.
+    /// Drafts a command's lines. If a query's statements run one by one, each replaces the drafts of the whole query.
     pub(super) fn begin_command(&mut self, state: &State, payload: &[u8]) {
         let Ok(command) = Command::parse(payload, state.common.capabilities) else {
             return;
@@ -238,7 +238,7 @@ impl AuditTrail {
             let text = self.kept_statement(state);
             self.draft(self.entry(state, Event::Statement, text));
             if command == Command::Other(CommandByte::BINLOG_DUMP_GTID) {
-                // A stream may last for months.
+                // Log it now, because a binary log stream may last for months.
                 self.write(AuditResult::Started, None);
             }
         }
@@ -251,7 +251,7 @@ impl AuditTrail {
             let prepared = match source(&statement, sql, options) {
                 Some(Source::Text(text)) => Some(text),
                 Some(Source::Variable(_)) if self.has_several => {
-                    // Only an administrator may do that, and the router never sees the text.
+                    // Only administrators may do this. The router never sees the variable's SQL, so assume DDL.
                     self.has_prepared_ddl = true;
                     None
                 }
@@ -278,7 +278,7 @@ impl AuditTrail {
         }
     }
 
-    /// PREPARE of a variable, whose text the router has just read.
+    /// Drafts the line for a PREPARE from a variable, whose text the router has just read.
     pub(super) fn prepare_variable(
         &mut self,
         state: &State,
@@ -356,7 +356,7 @@ impl AuditTrail {
         give_back(std::mem::take(&mut self.kept));
     }
 
-    /// Notes the refusals of the router whose code does not tell that they are some.
+    /// Marks the router's errors that count as refusals although their error code does not show it.
     pub(super) fn note_error(&mut self, error: &RouterError) {
         self.is_forbidden = matches!(
             error,
@@ -373,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortcut_never_hides_ddl() {
+    fn is_ordinary_is_false_for_any_text_that_may_contain_ddl() {
         for (sql, may_have_several, expected) in [
             (" select 1; ", true, true),
             ("BEGIN", true, true),

@@ -16,16 +16,16 @@ use crate::net::socket::Channel;
 use crate::observe::processlist::Listed;
 use crate::state::State;
 
-/// A client that sends too much for longer gets its error without being heard to the end.
+/// How long to keep discarding an oversized command before the error is sent anyway.
 const SKIP_TIME_MAX: Duration = Duration::from_secs(10);
-/// For the goodbye of TLS, and what a write that was given up has left in its buffer.
+/// The time limit for the TLS shutdown, and for flushing data left by an aborted write.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Client {
     pub channel: Channel,
     pub listed: Listed,
     pub write_time_max: Duration,
-    /// None: the router has no audit log.
+    /// The session's audit state. `None` if the router has no audit log.
     pub trail: Option<Box<AuditTrail>>,
     /// The error that the running command was answered with, for the audit log.
     pub answered_error: Option<ErrorCode>,
@@ -45,7 +45,7 @@ impl Client {
         self.send(&payload, sequence).await
     }
 
-    /// `wire` begins with a packet.
+    /// Writes to the client. `wire` must start at a packet boundary.
     pub(super) async fn write(&mut self, wire: &[u8]) -> io::Result<()> {
         if let Some(&[ERR_BYTE, low, high, ..]) = wire.get(HEADER_LENGTH..) {
             self.answered_error = Some(u16::from_le_bytes([low, high]));
@@ -54,7 +54,7 @@ impl Client {
         write_within(&mut self.channel, process, self.write_time_max, wire).await
     }
 
-    /// The client is told by the end of the stream; that it may be gone already is no news.
+    /// Closes the client's connection. Errors are ignored, because the client may already be gone.
     pub(super) async fn close(&mut self) {
         let _ = timeout(CLOSE_TIME_MAX, self.channel.shutdown()).await;
     }
@@ -73,8 +73,8 @@ impl Client {
         }
     }
 
-    /// Refuses a command that cannot be read. A client reads no answer before it has sent everything, so one that is too long is read and
-    /// dropped first.
+    /// Refuses a command that cannot be read. An oversized one is first read and discarded, because a client reads no
+    /// response until it has sent everything.
     pub(super) async fn refuse_command(&mut self, error: FrameError) -> End {
         let mut sequence = 1;
         if matches!(error, FrameError::TooLong { .. }) {

@@ -9,7 +9,7 @@ use crate::rewrite::{Detour, INFORMATION_SCHEMA};
 use crate::state::Database;
 
 impl Session {
-    /// Returns the session's own database, for [`Self::end_detour`].
+    /// Switches to `database` temporarily. Returns the session's own database, for [`Self::end_detour`].
     fn begin_detour(&mut self, database: Database, target: Target) -> Option<Database> {
         self.context.detour = Some(Box::new(Ok(target)));
         self.state.forget_places();
@@ -20,7 +20,7 @@ impl Session {
         self.context.detour = None;
         self.state.common.database = own;
         self.state.forget_places();
-        // Prepared statements stay in the schema of a connection that is marked as sharded. That is right only in a sharded keyspace.
+        // Restore `is_sharded`, which keeps prepared statements in the connection's schema: wrong if unsharded.
         let is_sharded = self.worker.catalog_for(&self.state, &[], false).is_some();
         if let Some(lease) = &mut self.state.lease
             && lease.place.is_sharded != is_sharded
@@ -41,7 +41,7 @@ impl Session {
         done
     }
 
-    /// For this execution it is a statement of that keyspace, which is sent with its values in its text.
+    /// Runs one execution as a statement of the detour's keyspace, with its values written into the SQL.
     pub(super) async fn execute_by_detour(
         &mut self,
         detour: Result<Detour, RouterError>,
@@ -51,7 +51,7 @@ impl Session {
     ) -> Handled {
         let detour = match detour {
             Ok(detour) => detour,
-            // It is refused only when it would be sent: the types of its parameters, which a client sends once, are kept before.
+            // Defer the error, so that the parameter types, which a client sends only once, are stored first.
             Err(error) => {
                 self.context.detour = Some(Box::new(Err(error)));
                 let done = self.execute(incoming, id, flags).await;

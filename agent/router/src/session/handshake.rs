@@ -32,12 +32,12 @@ use crate::net::tls::Tls;
 use crate::state::{Account, State};
 use crate::users::{NOBODY, double_hashes};
 
-/// Time from the first byte of a connection to the end of its handshake.
+/// The time limit from the first byte of a connection to the end of its handshake.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Longest packet before a client has proved who it is: names, a scramble, attributes.
+/// The longest packet accepted before authentication: names, a scramble and attributes.
 const HANDSHAKE_PACKET_LENGTH_MAX: usize = 64 << 10;
 
-/// What the router offers. Compression is for clients alone: servers are reached without.
+/// The capabilities that the router offers. Compression is only for clients; server connections do not use it.
 const OFFERED: Capabilities = Capabilities::LONG_PASSWORD
     .with(Capabilities::FOUND_ROWS)
     .with(Capabilities::LONG_FLAG)
@@ -60,31 +60,31 @@ const OFFERED: Capabilities = Capabilities::LONG_PASSWORD
     .with(Capabilities::ZSTD_COMPRESSION)
     .with(Capabilities::QUERY_ATTRIBUTES);
 
-/// What a client says of itself, in a handshake or in COM_CHANGE_USER.
+/// The credentials that a client sends, in a handshake or in COM_CHANGE_USER.
 struct Claim {
     user: Vec<u8>,
     auth_plugin: Vec<u8>,
     auth_response: Vec<u8>,
-    /// What the response answers. `None`: a challenge that is gone, so the client is asked again.
+    /// The challenge that `auth_response` answers. `None` if it is no longer known, so the client is asked again.
     nonce: Option<Nonce>,
 }
 
-/// What came of a client's attempt to prove its password.
+/// The result of a password check.
 struct Proof {
     is_right: bool,
     has_password: bool,
-    /// The client waits to hear that its scramble was right before it takes an OK.
+    /// Whether the client expects a "fast auth success" packet before the OK.
     awaits_word: bool,
-    /// Of the next packet.
+    /// The sequence id of the next packet.
     sequence: u8,
 }
 
-/// By what a client proves its password.
+/// The authentication plugin with which a client proves its password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Plugin {
     Native,
     CachingSha2,
-    /// It sends the password itself, where nobody else can read it.
+    /// The client sends the password in clear text, over an encrypted connection.
     Clear,
 }
 
@@ -161,7 +161,7 @@ impl Login<'_> {
         let sequence = self.authenticate(claim, sequence).await?;
         self.state.status = ServerStatus::AUTOCOMMIT;
         self.accept(&response.database, sequence).await?;
-        // The OK is the last packet that travels as it is.
+        // The OK is the last uncompressed packet.
         if let Some(algorithm) = compression {
             self.client
                 .channel
@@ -184,8 +184,7 @@ impl Login<'_> {
         }
     }
 
-    /// Reads the client's answer to the greeting, through TLS if it wants that; returns the sequence
-    /// id of the next packet as well.
+    /// Reads the client's handshake response, after starting TLS if requested. Also returns the next sequence id.
     async fn read_response(
         &mut self,
         offered: Capabilities,
@@ -242,7 +241,7 @@ impl Login<'_> {
                 Ok(None) => {}
                 Err(error) => return Err(self.client.refuse(error.into(), 1).await),
             }
-            // Never past this packet: the TLS handshake may follow at once.
+            // Never read past this packet: the TLS handshake may follow at once.
             let missing = packet::missing(self.client.channel.input());
             if self.client.channel.fill_at_most(missing).await? == 0 {
                 return Err(End::Quit);
@@ -250,11 +249,11 @@ impl Login<'_> {
         }
     }
 
-    /// Verifies the claim; returns the sequence id of the OK that is still to be sent.
+    /// Verifies the client's credentials. Returns the sequence id for the OK, which is still to be sent.
     async fn authenticate(&mut self, claim: Claim, sequence: u8) -> Result<u8, End> {
         let snapshot = self.worker.topology.load();
         let peer = self.state.process.peer;
-        // Without its certificate a user is nobody, whose password is never right.
+        // A user without its required certificate is treated like an unknown user.
         let known = self
             .shared
             .directory
@@ -294,7 +293,7 @@ impl Login<'_> {
         Ok(sequence)
     }
 
-    /// Lets the client prove its password, and asks for what is missing.
+    /// Checks the client's password, and requests further authentication data if necessary.
     async fn prove(
         &mut self,
         claim: &Claim,
@@ -324,7 +323,7 @@ impl Login<'_> {
                 sequence,
             });
         }
-        // As a server does it that does not know the password's digest: the password itself, where nobody else can read it.
+        // Request the password itself over the secure connection, as MySQL does when it has no cached digest.
         self.client
             .send(&encode_auth_more_data(&[FULL_AUTH_NEEDED]), sequence)
             .await?;
@@ -351,12 +350,12 @@ impl Login<'_> {
             user: change.user,
             auth_plugin: change.auth_plugin,
             auth_response: change.auth_response,
-            // Its scramble answers the challenge of the handshake.
+            // The scramble answers the original handshake's challenge, which was not kept.
             nonce: None,
         };
         let sequence = self.authenticate(claim, sequence).await?;
         if let Some(collation) = change.collation {
-            // All beyond one byte are of utf8mb4.
+            // All collation ids above 255 belong to utf8mb4.
             let id = u8::try_from(collation).unwrap_or(collation::OF_SERVER);
             self.state.set_collation(id);
         }
@@ -388,13 +387,13 @@ impl Login<'_> {
     }
 }
 
-/// By what the client goes on, and the challenge that it has answered; `None`: it is asked (again).
+/// Chooses the plugin, and returns the challenge that the client has answered. `None`: it must be asked (again).
 fn next_plugin(claim: &Claim, is_encrypted: bool) -> (Plugin, Option<Nonce>) {
     let has_response = !claim.auth_response.is_empty();
     match claim.auth_plugin.as_slice() {
         NATIVE_PLUGIN => (Plugin::Native, claim.nonce.filter(|_| has_response)),
         CACHING_SHA2_PLUGIN => (Plugin::CachingSha2, claim.nonce),
-        // Some clients that name it know no other.
+        // Some clients that name this plugin support no other.
         CLEAR_PLUGIN if is_encrypted => (Plugin::Clear, claim.nonce.filter(|_| has_response)),
         _ => (Plugin::CachingSha2, None),
     }
@@ -404,7 +403,7 @@ fn verify(hashes: &DoubleHashes, plugin: Plugin, nonce: &Nonce, response: &[u8])
     match plugin {
         Plugin::Native => hashes.verify_native(nonce, response),
         Plugin::CachingSha2 => {
-            // Some clients take the NUL behind the challenge for a part of it, where they were asked again.
+            // After an auth switch, some clients include the trailing NUL in the challenge.
             let with_end: Vec<u8> = nonce.iter().copied().chain([0]).collect();
             hashes.verify_sha2(nonce, response) || hashes.verify_sha2(&with_end, response)
         }
@@ -412,8 +411,7 @@ fn verify(hashes: &DoubleHashes, plugin: Plugin, nonce: &Nonce, response: &[u8])
     }
 }
 
-/// Random bytes without NUL, which would end the challenge early for some clients, and in seven bits
-/// without `$`, as the server makes them.
+/// A random challenge like MySQL's: seven-bit bytes without `$` or NUL. NUL would end it early for some clients.
 fn new_nonce() -> Nonce {
     let mut nonce = [0; NONCE_LENGTH];
     for byte in &mut nonce {
@@ -430,7 +428,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_prove_their_password_by_what_they_name_or_are_asked() {
+    fn the_clients_auth_plugin_is_used_or_it_is_asked_to_switch() {
         let (answered, asked) = (Some([7; NONCE_LENGTH]), None);
         let (sha2, native, clear) = (CACHING_SHA2_PLUGIN, NATIVE_PLUGIN, CLEAR_PLUGIN);
         for (named, response, nonce, is_encrypted, expected) in [

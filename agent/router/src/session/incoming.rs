@@ -8,7 +8,7 @@ pub(crate) struct Incoming {
     pub wire: Vec<u8>,
     /// The payload, if it did not come in one packet.
     joined: Option<Vec<u8>>,
-    /// The packets as the client sent them, once `wire` has others.
+    /// The packets as the client sent them, saved once `wire` has been rewritten.
     original: Option<Vec<u8>>,
     /// The sequence id of the answer's first packet.
     pub reply_sequence: u8,
@@ -54,7 +54,7 @@ impl Incoming {
         }
     }
 
-    /// Becomes the client's command again. `unsent` is the wire of the request that was held, which may have been taken from here.
+    /// Restores the client's original command. `unsent` is the held request's wire, possibly taken from `self`.
     pub(super) fn restore(&mut self, unsent: Vec<u8>) {
         let wire = match self.original.take() {
             Some(original) => original,

@@ -6,16 +6,16 @@ use crate::error::RouterError;
 use crate::net::memory::{FREE, Share};
 use crate::state::{Prepared, State};
 
-/// Shorter commands are not counted while they come; what is kept of them is.
+/// Shorter commands are not charged while they arrive. Only the data kept from them is.
 const COUNTED_LENGTH_MIN: usize = FREE / 2;
-/// What a name takes in memory, which is much more than in a text.
+/// The memory charged for one stored name, which is much more than its length in the SQL.
 const NAME_LENGTH: usize = 64;
-/// A command that comes in several packets is kept as one too.
+/// A command longer than one packet is also stored joined, so it is charged twice.
 const PACKET_LENGTH_MAX: usize = (1 << 24) - 1;
 
 pub(super) struct MemoryCharge {
     share: Share,
-    /// What it holds of the memory is to be counted when this command is over.
+    /// Whether to recompute the session's memory use when this command ends.
     pub recounts: bool,
 }
 
@@ -25,7 +25,7 @@ impl MemoryCharge {
         Self { share, recounts }
     }
 
-    /// Counts what was read of a command so far; an error if the router has no room for it, or `read` says so.
+    /// Charges the part of a command read so far. Fails if the budget has no room, or if `read` failed for that reason.
     pub(super) fn hold_command(
         &mut self,
         state: &State,
@@ -43,8 +43,7 @@ impl MemoryCharge {
         self.hold_besides(state, copies * length)
     }
 
-    /// Counts so many bytes beside what prepared statements keep, for as long as the command runs; an error if the router has no
-    /// room for them.
+    /// Charges `bytes`, on top of what prepared statements keep, while the command runs. Fails if over budget.
     pub(super) fn hold_besides(&mut self, state: &State, bytes: usize) -> Result<(), RouterError> {
         self.recounts = true;
         match self.share.hold(kept(state) + bytes) {
@@ -59,7 +58,7 @@ impl MemoryCharge {
         }
     }
 
-    /// Counts the types that a statement keeps since this command, which is so long. It keeps none if the router has no room for them.
+    /// Charges the parameter types that a statement keeps from this command. If there is no room, it drops them.
     pub(super) fn hold_types(
         &mut self,
         state: &mut State,
@@ -75,7 +74,7 @@ impl MemoryCharge {
         held
     }
 
-    /// A command is over. What is kept of it was counted while it was under way, so there is room for it.
+    /// After a command, charges only the data that is kept. That was already charged, so it cannot fail.
     pub(super) fn hold_kept(&mut self, state: &State) {
         if std::mem::take(&mut self.recounts) {
             let _ = self.share.hold(kept(state));
@@ -95,7 +94,7 @@ fn kept(state: &State) -> usize {
     statements.map(length).sum()
 }
 
-/// What is kept of the text of a prepared statement, from its packets to the keyspaces that it names.
+/// The memory that a prepared statement keeps: its packets, and the names of its keyspaces.
 pub(super) fn kept_of_text(wire_length: usize, schemas: &[String]) -> usize {
     size_of::<Prepared>() + wire_length + schemas.len() * NAME_LENGTH
 }

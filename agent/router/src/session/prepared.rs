@@ -35,12 +35,12 @@ use crate::observe::metrics::QueryKind;
 use crate::pool::place::ServerPlace;
 use crate::state::{Database, PREPARE_TEXT_OFFSET, Prepared};
 
-/// Prepared statements of one session: as many as a server allows to all of them by default.
+/// The most prepared statements per session: MySQL's default limit for a whole server.
 const STATEMENTS_MAX: usize = 16_382;
-/// Types of the parameters of one statement, with the names of its attributes: as many as there may be, each with a short name.
+/// The most bytes for one statement's parameter types and attribute names: enough for the maximum with short names.
 const TYPES_LENGTH_MAX: usize = 1 << 20;
 
-/// Where the session is while a statement runs that was prepared in another database.
+/// The session's own database and server, saved while it runs a statement that was prepared in another database.
 struct Elsewhere {
     database: Option<Database>,
     place: Option<Rc<ServerPlace>>,
@@ -72,7 +72,7 @@ impl Session {
             ..analysed(&request.wire, self.state.common.lex, analysis)
         };
         self.state.statements.insert(id, statement);
-        // It may be about to ask for them.
+        // Preserve the last statement's diagnostics, because the statement being prepared may ask for them.
         let diagnostics = self.context.diagnostics.take();
         let target = self.transaction.last_target();
         let result = self
@@ -125,7 +125,7 @@ impl Session {
             Box::pin(warn_of_engine(&mut self.executor())).await;
         }
         self.come_back(own);
-        // Whatever became of it: the client sends them again before the next execution.
+        // Drop the long data whatever the outcome: the client sends it again before the next execution.
         self.forget_long_data(id);
         result
     }
@@ -155,7 +155,7 @@ impl Session {
             self.memory
                 .hold_types(&mut self.state, id, incoming.wire.len())?;
         }
-        // They may have changed since it was prepared.
+        // The user's rights may have changed since the statement was prepared.
         self.admission()
             .check_rights(needs, &request.schemas, sql)?;
         let is_ddl = request.traits.contains(Traits::IMPLICIT_COMMIT);
@@ -190,7 +190,7 @@ impl Session {
         } else if let Some(lease) = &self.state.lease
             && lease.place.is_sharded
         {
-            // It names no table, and the transaction may have begun at any shard.
+            // The statement names no table, so it goes to the open transaction, which may have begun on any shard.
             request.target = self.state.lease_target();
         }
         request.wire = std::mem::take(&mut incoming.wire);
@@ -199,17 +199,17 @@ impl Session {
         pin!(self.carry_out(request, sequence, QueryKind::execute)).await
     }
 
-    /// None: the statement goes to the servers as it is.
+    /// Runs an ALTER TABLE online if that applies. `None` if the statement should go to the servers unchanged.
     async fn alter_online(&mut self, sql: &[u8]) -> Result<Option<LocalReply>, Failure> {
         let executor = &mut self.executor();
         Ok(match (OnlineAlter { executor }).alter_online(sql).await? {
-            // It was prepared as a statement without a result.
+            // The statement was prepared without a result set, so no rows can be sent.
             Some(LocalReply::Rows(_)) => Some(LocalReply::Changed(Changes::default())),
             other => other,
         })
     }
 
-    /// Where a connection does not know the statement yet, its server reads the text as it reads others now.
+    /// Rechecks rights with the current lexer settings, which a connection that has to prepare the statement will use.
     fn check_reading(&self, id: u32) -> Result<(), RouterError> {
         let Some(statement) = self.state.statements.get(&id) else {
             return Ok(());
@@ -220,7 +220,7 @@ impl Session {
             .check_rights(analysis.needs, &analysis.schemas, sql)
     }
 
-    /// The command has no answer, so what is wrong with it is told by the execution, or ends the session.
+    /// Buffers COM_STMT_SEND_LONG_DATA. It has no response, so an error is reported at execution or ends the session.
     pub(super) fn keep_long_data(
         &mut self,
         incoming: &Incoming,
@@ -250,7 +250,7 @@ impl Session {
         self.state.close_statement(id);
     }
 
-    /// Goes to the database where a statement was prepared, as a server does; returns what to come back to.
+    /// Switches to the database in which a statement was prepared, as MySQL does. Returns the state to restore.
     fn go_to_database_of(&mut self, id: u32) -> Option<Elsewhere> {
         if !self.state.has_moved {
             return None;
@@ -325,12 +325,12 @@ fn analyse_as_innodb(incoming: &mut Incoming, lex: &LexOptions) -> Result<Analys
 }
 
 fn was_myisam(statement: &Prepared) -> bool {
-    // Every execution asks, and nearly none is DDL.
+    // Fast path: this runs for every execution, and hardly any is DDL.
     let of_ddl = Traits::IMPLICIT_COMMIT | Traits::TEMPORARY_TABLE;
     statement.traits.intersects(of_ddl) && statement.raw_text().starts_with(WAS_MYISAM.as_bytes())
 }
 
-/// What the executor has to know of an execution, without its packets.
+/// Builds the request for an execution, without its packets.
 fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     let mut request = Request::new(Vec::new(), Answer::Results);
     request.is_read_only = statement.is_read_only && flags & !PARAMETER_COUNT_AVAILABLE == 0;
@@ -346,7 +346,7 @@ fn execution_of(statement: &Prepared, id: u32, flags: u8) -> Request {
     request
 }
 
-/// A statement of which is known what its text says.
+/// Builds a prepared statement from the analysis of its SQL.
 fn analysed(prepare_wire: &[u8], lex: LexOptions, analysis: Analysis) -> Prepared {
     Prepared {
         is_query: is_query(&analysis.first.kind),

@@ -63,7 +63,7 @@ impl Session {
             Box::pin(self.check_variable(&analysis, incoming.text())).await?;
         }
         if analysis.first.traits.contains(Traits::XA_OVER) {
-            // Its transaction has a name, and the server tells whether there is one of that name still.
+            // The server itself reports whether a transaction with this XID still exists.
             self.state.broken = None;
         }
         if self.state.leave_broken(end_of(analysis.plan), is_alone)? {
@@ -153,7 +153,7 @@ impl Session {
         Box::pin(self.query(incoming)).await
     }
 
-    /// Carries one text out as if the keyspace were selected, in a session without a database.
+    /// Runs one query as if the keyspace were selected, in a session without a database.
     async fn query_in(&mut self, name: String, incoming: &mut Incoming) -> Handled {
         let role = Role::Primary;
         self.state.common.database = Some(Database::Keyspace { name, role });
@@ -198,8 +198,8 @@ impl Session {
         done.map_err(Unanswered::Ended)
     }
 
-    /// Whether the router serves what a variable holds that is prepared, and the user may run it. Among several statements the variable
-    /// has its value only when the others have run: only those may do that who may everything.
+    /// For `PREPARE ... FROM @variable`: checks that the router supports the variable's SQL and that the user may run
+    /// it. In a multi-statement query the value is not known beforehand, so only administrators may do that.
     async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         if analysis.first.rest.is_some() {
             return match self.state.is_administrator() {
@@ -278,7 +278,7 @@ impl Session {
                         digest: Some(digest),
                         is_binary: false,
                     };
-                    // In a box: else each session would have room for all of this.
+                    // Boxed, or every session would carry the memory for this future.
                     match Box::pin(self.run_sharded(catalog, sql, &analysis, form)).await? {
                         Some(text) => (text.target, text.sql),
                         None if was_myisam => {
@@ -323,7 +323,7 @@ impl Session {
             let reply = engine::run_as_innodb(&mut self.executor(), &mut request, kind).await?;
             return self.reply(reply, sequence).await;
         }
-        // Its implicit commit concerns several replica sets.
+        // The statement's implicit commit spans several replica sets.
         let handled = self.carry_out(request, sequence, kind).await;
         self.answer(handled, sequence).await?;
         engine::warn_of_engine(&mut self.executor()).await;
@@ -358,7 +358,7 @@ fn analyse_cached(
     analyse_classified(first, sql, options)
 }
 
-/// Once the planner has written their values into the text, the statement need not run where the user variables are.
+/// If the planner has inlined all user variables, the statement need not run on the connection that has them.
 fn check_for_variables(state: &State, text: &[u8], analysis: &mut Analysis) {
     if analysis.traits.contains(Traits::READS_USER_VARIABLE)
         && !classify(text, &state.common.lex)
@@ -369,7 +369,7 @@ fn check_for_variables(state: &State, text: &[u8], analysis: &mut Analysis) {
     }
 }
 
-/// Whether it may be one of the statements that only routers know.
+/// Whether a statement of this kind may be one that only routers understand.
 fn is_rare(kind: &Kind) -> bool {
     matches!(
         kind,

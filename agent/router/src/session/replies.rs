@@ -16,7 +16,7 @@ use crate::local::LocalReply;
 use crate::observe::metrics::ErrorClass;
 use crate::state::State;
 
-/// Session tracker: the schema changed.
+/// The session tracker's type code for a change of schema.
 const TRACK_SCHEMA: u8 = 1;
 
 /// Ok: the client has its answer, or the command has none.
@@ -147,14 +147,14 @@ impl Session {
     pub(super) fn count_error(&self, error: &RouterError) {
         let (class, metrics) = (class_of(error), &self.worker.metrics);
         metrics.count_error(class);
-        // A planned restart of this router tells idle clients to connect again, which is no failed statement.
+        // A planned restart of this router tells idle clients to reconnect, which does not count as a failed statement.
         if class != ErrorClass::client && error.code() != error_code::SERVER_SHUTDOWN {
             metrics.count_failure(self.state.database_name());
         }
     }
 }
 
-/// A replica gives up for good at an error in its first questions. It tries again after a connection that broke.
+/// Whether to disconnect instead of sending the error: a replica retries then, but stops at an error during setup.
 fn hangs_up_at(state: &State, error: &RouterError) -> bool {
     let passes = [
         error::SESSION_STATE_LOST,

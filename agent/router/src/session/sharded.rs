@@ -11,12 +11,12 @@ use crate::local::LocalReply;
 use crate::net::socket::{give_back, lend_buffer};
 use crate::observe::digests::{Cost, DigestId, DigestSample};
 
-/// How the client asked.
+/// The details of the client's request that are needed to answer it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplyForm {
     pub sequence: u8,
     pub digest: Option<DigestId>,
-    /// By a prepared statement.
+    /// Whether it executes a prepared statement, and so expects binary rows.
     pub is_binary: bool,
 }
 
@@ -27,7 +27,7 @@ impl Session {
             .catalog_for(&self.state, &analysis.schemas, analysis.is_planned)
     }
 
-    /// The text for one shard by a cached plan, in a buffer that is to be given back.
+    /// The target and SQL for one shard from a cached plan. Return the buffer with `give_back`.
     pub(super) fn cached_text(
         &mut self,
         catalog: &StatementCatalog,
@@ -90,7 +90,7 @@ impl Session {
         handled.map(|()| None)
     }
 
-    /// Counts a statement that ran as several under the client's text.
+    /// Records a statement that ran as several under the digest of the client's text.
     fn count_whole(&self, digest: DigestId, started: Instant) {
         let kept = self.context.diagnostics.as_deref();
         let outcome = DigestSample {
@@ -102,7 +102,7 @@ impl Session {
         record_digest(&self.worker, &self.state, digest, outcome);
     }
 
-    /// Plans over shards know the columns of unsharded keyspaces, too. The session that changes a table must find it changed.
+    /// Drops cached columns after DDL, so this session sees its change. Sharded plans also cache unsharded tables.
     pub(super) fn forget_columns(&self, analysis: &Analysis) {
         let named = analysis.schemas.iter().map(String::as_str);
         for keyspace in named.chain([self.state.database_name()]) {

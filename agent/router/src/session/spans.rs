@@ -9,12 +9,12 @@ use crate::backend::{Request, Worker};
 use crate::observe::spans::Named;
 use crate::state::{PREPARE_TEXT_OFFSET, State};
 
-/// Commands over several packets, of 16 MiB and more, may begin a trace and are not searched for one.
+/// Whether the command is one packet. Longer ones (16 MiB or more) are not searched for a trace context.
 fn is_single(wire: &[u8]) -> bool {
     Header::peek(wire).is_some_and(|header| HEADER_LENGTH + header.length == wire.len())
 }
 
-/// For a COM_QUERY, whose text is its last `length` bytes.
+/// Starts the span of a COM_QUERY whose SQL is its last `length` bytes.
 pub(super) fn trace_query(worker: &Worker, state: &State, request: &mut Request, length: usize) {
     let Some(sampler) = &worker.sampler else {
         return;
@@ -35,8 +35,8 @@ pub(super) fn trace_query(worker: &Worker, state: &State, request: &mut Request,
     }
 }
 
-/// For a COM_STMT_PREPARE. Returns the trace that its text names: it is also that of the first execution. The text stays as it
-/// is, for it is that of all executions.
+/// Starts the span of a COM_STMT_PREPARE. Returns the trace context in its SQL, which the first execution also uses.
+/// The SQL is not rewritten, because all executions share it.
 pub(super) fn trace_preparation(
     worker: &Worker,
     state: &State,
@@ -51,7 +51,7 @@ pub(super) fn trace_preparation(
     parent
 }
 
-/// For a COM_STMT_EXECUTE; `parent` is what its text has to say.
+/// Starts the span of a COM_STMT_EXECUTE. `parent` is the trace context from the statement's SQL.
 pub(super) fn trace_execution(
     worker: &Worker,
     state: &State,
@@ -63,7 +63,7 @@ pub(super) fn trace_execution(
         return;
     };
     let wire = &mut request.wire;
-    // Behind long data nobody knows which values are still to come.
+    // With long data, it is not known which values the packet contains.
     let named = match is_single(wire) && statement.long_data.is_empty() {
         true => {
             let (count, types) = (statement.parameters, &statement.types);

@@ -28,7 +28,7 @@ impl Session {
         incoming: &Incoming,
     ) -> Handled {
         match command {
-            // Nobody keeps a list of replicas, and the dump checks the rights.
+            // The router keeps no list of replicas, and the binlog dump command checks the rights.
             CommandByte::REGISTER_REPLICA => {
                 self.reply(LocalReply::Done, incoming.reply_sequence).await
             }
@@ -85,7 +85,7 @@ impl Session {
         })
     }
 
-    /// The session ends with its stream, as at a server.
+    /// Sends the binary log stream. As in MySQL, the session ends with it.
     async fn serve_stream(&mut self, mut stream: Stream) -> End {
         let (user, log) = (&self.state.user, &stream.meant);
         tracing::info!(%user, ?log, from = %stream.feed.have, "a client started reading the binary log");
@@ -114,13 +114,13 @@ impl Session {
             Err(Stop::Gone) => return End::Quit,
         };
         stream.feed.put_payload(&last);
-        // The session is over whether the client takes its last packets or not.
+        // The session ends whether or not the client reads its last packets.
         let _ = self.streamer().flush(&mut stream.feed.ready).await;
         end
     }
 }
 
-/// A variable that clients set under its old name, its new one, or both.
+/// Reads a user variable that clients set as `@master_..`, `@source_..` or both.
 async fn source_variable(state: &mut State, name: &str) -> Result<String, RouterError> {
     let both = format!("COALESCE(@source_{name}, @master_{name})");
     let value = read_variable(state, both.as_bytes()).await?;

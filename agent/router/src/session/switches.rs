@@ -27,11 +27,11 @@ use crate::state::{Database, Prepared, Role, State, Written};
 use crate::transaction::Transaction;
 use crate::users::Needs;
 
-/// For each new attempt of a statement. If its table really does not exist, the error is late by that.
+/// How long each retry of a statement waits for new routing. It delays the error for a table that does not exist.
 const NEWS_TIME_MAX: Duration = Duration::from_millis(200);
-/// After so many changes of routing, a held statement stays with its last plan.
+/// After this many routing changes, a held statement keeps its last plan.
 const REPLANS_MAX: u8 = 3;
-/// With the pause before each, about as long as a statement waits for a primary.
+/// With the pause before each, this many replans take about as long as a statement waits for a primary.
 const REPLANS_IN_MOVE_MAX: u8 = 50;
 
 /// What a session knows of the switches that concern it.
@@ -39,14 +39,14 @@ const REPLANS_IN_MOVE_MAX: u8 = 50;
 pub(super) struct Switches {
     /// How often the running command was planned again.
     pub replans: u8,
-    /// The open transaction had used shards that are being moved before this command.
+    /// Whether, before this command, the open transaction had used shards that are being moved.
     used_moving_shards: bool,
     /// The keyspaces that have switched between layouts during the open transaction.
     switched: Vec<String>,
     altered: Vec<Altered>,
-    /// The keyspaces that have moved away from the connection that has its variables, temporary tables or locks.
+    /// The keyspaces that have moved off the server where the session has variables, temporary tables or locks.
     left_behind: Vec<LeftBehind>,
-    /// During the first command after such a switch: where the last statement ran, which FOUND_ROWS() asks about.
+    /// During the first command after a layout switch: where the last statement ran, for FOUND_ROWS().
     pub before_switch: Option<Box<Target>>,
 }
 
@@ -66,16 +66,16 @@ impl Switches {
         self.replans < REPLANS_MAX || self.awaits_reopening(worker)
     }
 
-    /// Whether a statement should keep trying. Routers hear that a switch was given up before the shards are writable again.
+    /// Whether a statement should keep retrying: routers learn of an aborted switch before the shards are writable.
     fn awaits_reopening(&self, worker: &Worker) -> bool {
         let snapshot = worker.topology.load();
         self.replans < REPLANS_IN_MOVE_MAX
             && snapshot.keyspaces.iter().any(|it| it.moving().is_some())
-            // There a missing table causes attempts too, and its error must not be that late.
+            // With two layouts, a missing table causes retries too, and its error must not be delayed that long.
             && !snapshot.keyspaces.iter().any(|it| it.has_two_layouts())
     }
 
-    /// Where a statement has to run that uses no table, and asks about one from before a switch.
+    /// The target for a statement without tables, such as SHOW WARNINGS, that asks about a statement before a switch.
     pub(super) fn target_before_switch(&self, analysis: &Analysis) -> Option<Target> {
         let asks_back =
             analysis.traits.intersects(Traits::ASKS_BACK) && analysis.needs == Needs::NONE;
@@ -191,7 +191,7 @@ impl SwitchFollower<'_> {
         !is_elsewhere && self.concerns(keyspace)
     }
 
-    /// Not as a part of a longer name, nor in a string, unless that is prepared.
+    /// Whether the SQL has `name` as a whole identifier, outside of strings. Any SQL with PREPARE counts as a match.
     fn has_word(&self, sql: &[u8], name: &str) -> bool {
         let mut names =
             vt_sql::Lexer::new(sql, &self.state.common.lex).filter(|it| it.kind.is_name());
@@ -202,7 +202,7 @@ impl SwitchFollower<'_> {
         })
     }
 
-    /// Whether a statement has found its tables gone, and no routing has come since to explain it.
+    /// Whether a statement failed on a missing table, and no newer routing snapshot has arrived to explain why.
     fn may_lack_news(&self) -> bool {
         let is_current = |it: &_| self.worker.topology.is_current(it);
         let snapshot = self.routing().filter(is_current);
@@ -214,8 +214,8 @@ impl SwitchFollower<'_> {
             })
     }
 
-    /// An open transaction goes on, because the switch waits for it, unless it has found the tables gone already. One on
-    /// a replica waits: it blocks no switch, and could otherwise read the new tables before the router knows of them.
+    /// Waits for a workflow's switch. An open transaction continues, because the switch waits for it, unless it already
+    /// found its tables missing. One on a replica waits: it blocks no switch, and could read the new tables too early.
     async fn wait_for_switch(&mut self) -> Result<(), RouterError> {
         if self.state.is_in_transaction()
             && self.known.replans == 0
@@ -271,7 +271,7 @@ impl SwitchFollower<'_> {
         matches!(self.state.role(), Role::Replica | Role::Rdonly)
     }
 
-    /// Lets the session's reads on replicas wait for a switch.
+    /// Makes the session's next reads on a replica wait until that replica has applied the workflow's switch.
     fn follow_copy(&mut self, before: &RoutingSnapshot, keyspace: &KeyspaceRoute) {
         let Some(switch) = &keyspace.last_switch else {
             return;
@@ -296,7 +296,7 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// Whether a statement runs over shards was decided when it was prepared.
+    /// Updates the session after a switch, including its prepared statements: PREPARE decided whether they are sharded.
     fn follow_switch(&mut self, keyspace: &KeyspaceRoute, snapshot: &RoutingSnapshot) {
         if self.state.is_in_transaction() {
             self.known.switched.push(keyspace.name.to_string());

@@ -21,14 +21,14 @@ const SYSTEM: &str = "mysql";
 const SERVICE: &str = "vitrail-router";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Names of our own, for what the conventions do not know.
+/// Vitrail's own attribute names, for facts that OpenTelemetry's conventions do not cover.
 const ROLE: &str = "vitrail.server.role";
 const CONNECTION: &str = "vitrail.server.connection_id";
 const ATTEMPTS: &str = "vitrail.attempts";
 const WAITED_FOR_PRIMARY: &str = "vitrail.wait.primary_us";
 const WAITED_FOR_CONNECTION: &str = "vitrail.wait.connection_us";
 
-/// Flags of a span: its trace is sampled; whether its parent is in another process is known, and it is.
+/// OTLP span flags: the trace is sampled, and the parent span is known to be in another process.
 const SAMPLED: u32 = 1;
 const KNOWS_REMOTE: u32 = 0x100;
 const IS_REMOTE: u32 = 0x200;

@@ -28,7 +28,7 @@ fn sent(span: Span) -> (String, Vec<(String, String)>, bool) {
 }
 
 #[test]
-fn a_span_says_what_the_conventions_ask_for() {
+fn a_span_has_the_attributes_of_the_opentelemetry_conventions() {
     let server = Server {
         endpoint: Endpoint {
             host: "h1".to_owned(),
@@ -76,7 +76,7 @@ fn a_span_says_what_the_conventions_ask_for() {
     assert!(!attributes.iter().any(is_known), "{attributes:?}");
 }
 
-/// A port that takes connections and never says a word.
+/// A listener that accepts connections and never responds.
 async fn silent() -> (tokio::net::TcpListener, Endpoint) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -86,7 +86,7 @@ async fn silent() -> (tokio::net::TcpListener, Endpoint) {
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
-async fn spans_that_nobody_takes_are_counted_and_end_in_time() {
+async fn undelivered_spans_are_counted_as_lost_and_do_not_delay_shutdown() {
     let (_listener, collector) = silent().await;
     let mut registry = Registry::default();
     let (outlet, delivery) = open(&collector, "test".to_owned(), &mut registry).unwrap();

@@ -13,7 +13,7 @@ use super::{State, Written};
 use crate::pool::settings::{Settings, is_replayable, is_told, is_tracked};
 
 impl State {
-    /// Keeps what an OK says that changed. Returns whether settings did.
+    /// Records the session state changes in an OK packet. Returns whether any setting changed.
     pub fn record(&mut self, session_state: &[u8], set: &ReplicaSetName) -> bool {
         let mut changed = None;
         let (mut has_character_set, mut has_collation) = (false, false);
@@ -25,7 +25,7 @@ impl State {
                     self.common.written.borrow_mut().extend(written);
                     continue;
                 }
-                // Variables come first, and their change is one as well.
+                // Variable changes are listed first and also set this flag. Without one, some other state has changed.
                 SessionChange::StateChanged(true) if changed.is_none() => {
                     self.pins.state = true;
                     continue;
@@ -51,7 +51,7 @@ impl State {
         }
         let has_changed = changed.is_some();
         if let Some(mut settings) = changed {
-            // Whoever sets one of them sets the other: what was said of that before counts no more. The collation says both.
+            // Setting either variable changes the other, so drop the other's old value. The collation implies both.
             if has_collation {
                 settings.remove(&b"character_set_connection"[..]);
             } else if has_character_set {
@@ -62,8 +62,8 @@ impl State {
         has_changed
     }
 
-    /// Takes autocommit from the status of an answer: a client that chooses what it is told of may have set it unheard. Returns whether that is
-    /// news.
+    /// Updates the `autocommit` setting from the status flags, because a client that chooses its tracked variables may
+    /// have set it unreported. Returns whether it changed.
     pub fn note_autocommit(&mut self) -> bool {
         let name = &b"autocommit"[..];
         let known = self.setting(name).is_none_or(|value| value != b"OFF");
@@ -77,7 +77,7 @@ impl State {
         known != is_on
     }
 
-    /// Did the client ask to be told the GTIDs of what it writes?
+    /// Whether the client has turned on `session_track_gtids`.
     #[must_use]
     pub fn wants_gtids(&self) -> bool {
         self.has_switched_on(b"session_track_gtids")
@@ -88,7 +88,7 @@ impl State {
         value.is_some_and(|value| !value.eq_ignore_ascii_case(b"OFF"))
     }
 
-    /// Did the client ask to be told of this change?
+    /// Whether the client asked to have this session state change reported.
     #[must_use]
     pub fn wants(&self, change: &SessionChange<'_>) -> bool {
         match change {
@@ -114,11 +114,11 @@ mod tests {
     }
 
     #[test]
-    fn tracked_variables_are_kept_and_others_pin() {
+    fn tracked_variables_are_recorded_and_other_state_pins_the_connection() {
         let list = Arc::new(Processlist::default());
         let listed = list.enter(1, "127.0.0.1:1".parse().unwrap());
         let mut state = State::new(1, Arc::clone(listed.process()));
-        // That something has changed is said of the variable, too.
+        // The server also sets the "state changed" flag when a system variable changes.
         assert!(state.record(
             b"\x00\x14\x08sql_mode\x0aANSI,X____\x02\x011",
             &"main".parse().unwrap()
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_character_set_and_collation_counts() {
+    fn the_last_set_of_character_set_and_collation_wins() {
         const CHARACTER_SET: (&str, &str) = ("character_set_connection", "latin1");
         const COLLATION: (&str, &str) = ("collation_connection", "utf8mb4_bin");
         let list = Arc::new(Processlist::default());

@@ -9,7 +9,7 @@ pub enum Role {
     Primary,
     Replica,
     Rdonly,
-    /// Replicas for what reads alone and outside of transactions, the primary for everything else.
+    /// Replicas for plain reads outside of transactions, and the primary for everything else.
     Split,
 }
 
@@ -25,7 +25,7 @@ impl Role {
     }
 }
 
-/// What a session selected by its handshake, USE or INIT_DB.
+/// The database that a session selected in its handshake, with USE or with INIT_DB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Database {
     Keyspace {
@@ -34,7 +34,7 @@ pub enum Database {
     },
     /// One of the server's own schemas, on any primary.
     System(String),
-    /// One shard of a keyspace, or several that follow each other: texts go there as they are.
+    /// One shard of a keyspace, or several adjacent ones. SQL is sent there unchanged.
     Shard {
         keyspace: String,
         range: KeyRange,
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn databases() {
+    fn database_names_are_parsed_with_their_role() {
         let keyspace = |name: &str, role| {
             Some(Database::Keyspace {
                 name: name.to_owned(),

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use vt_sql::{LexOptions, Lexer, TokenKind, string_value};
 
-/// A session with more keeps its connection until it is reset.
+/// A session with more lock names than this keeps its connection until it is reset.
 const NAMES_MAX: usize = 64;
-/// With one of these, a statement may call GET_LOCK() again.
+/// A statement with one of these words may call GET_LOCK() more than once.
 const REPEATS: [&str; 9] = [
     "get_lock", "select", "from", "where", "group", "having", "order", "union", ";",
 ];
 
-/// What a statement does to one lock, or to all.
+/// A statement's effect on the session's GET_LOCK() locks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LockChange {
     Get(Vec<u8>),
@@ -29,7 +29,7 @@ fn is(word: &Word<'_>, text: &str) -> bool {
     word.1.eq_ignore_ascii_case(text.as_bytes())
 }
 
-/// Nothing, or the name of a column.
+/// Whether `words` is empty or only a column alias.
 fn is_alias(words: &[Word<'_>]) -> bool {
     match words {
         [] => true,
@@ -40,7 +40,7 @@ fn is_alias(words: &[Word<'_>]) -> bool {
 }
 
 impl LockChange {
-    /// Reads SELECT or DO of one call with a constant name. GET_LOCK() may be the condition of IF(), as MediaWiki writes it.
+    /// Parses a SELECT or DO of one lock function with a constant name. GET_LOCK() may be inside IF(), as in MediaWiki.
     #[must_use]
     pub fn of(sql: &[u8], options: &LexOptions) -> Option<Self> {
         let tokens = Lexer::new(sql, options).filter(|it| !it.kind.is_trivia());
@@ -69,7 +69,7 @@ impl LockChange {
         if !(is_once && is(open, "(") && (is(verb, "select") || is(verb, "do"))) {
             return None;
         }
-        // Other names may mean another lock once the character set has changed.
+        // A non-ASCII name may mean another lock once the character set has changed.
         let name = |word: &Word<'_>| {
             let is_plain = word.0 == TokenKind::Text && word.1.is_ascii();
             is_plain.then(|| string_value(word.1, options).into_owned())
@@ -86,7 +86,7 @@ impl LockChange {
     }
 }
 
-/// How often each lock may be held: a server counts each GET_LOCK() of the same name.
+/// How many times the session may hold each lock: MySQL counts each GET_LOCK() of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Locks(BTreeMap<Vec<u8>, u64>);
 
@@ -96,7 +96,7 @@ impl Locks {
         self.0.is_empty()
     }
 
-    /// `has_run`: the server has certainly called the function. False: the lock cannot be counted.
+    /// Records a lock change. `has_run`: the server surely called the function. Returns false if it cannot be counted.
     pub fn note(&mut self, change: &LockChange, has_run: bool) -> bool {
         match change {
             LockChange::Get(_) if self.0.len() >= NAMES_MAX => return false,

@@ -15,26 +15,26 @@ use crate::users::Needs;
 /// Where the text begins in the packets of a COM_STMT_PREPARE.
 pub const PREPARE_TEXT_OFFSET: usize = HEADER_LENGTH + 1;
 
-/// A prepared statement of the session, to be prepared anew wherever it runs.
+/// A prepared statement of the session. It is prepared again on whichever connection runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prepared {
     /// The packets of its COM_STMT_PREPARE.
     pub prepare_wire: Rc<[u8]>,
-    /// The session's database then: it runs there wherever the session is now.
+    /// The session's database at PREPARE. The statement runs there even after a later USE.
     pub database: Option<Database>,
-    /// The text as the client sent it, where `prepare_wire` has its form in one shard.
+    /// The SQL as the client sent it, if `prepare_wire` holds a version rewritten for one shard.
     pub over_shards: Option<Rc<[u8]>>,
-    /// By which connections know it, once it was prepared on one.
+    /// The key under which server connections cache the statement, once one of them has prepared it.
     pub content: Option<Named>,
-    /// How its text was read.
+    /// The lexer options with which the SQL was parsed.
     pub lex: LexOptions,
     pub parameters: u16,
-    /// Types of the parameters, as the last execution that carried them said, and for how many values.
+    /// The parameter types from the last execution that sent them, and the number of values.
     pub types: Vec<u8>,
     pub typed: u16,
     /// Packets of COM_STMT_SEND_LONG_DATA that wait for the execution.
     pub long_data: Vec<u8>,
-    /// SELECT, INSERT, REPLACE, UPDATE or DELETE.
+    /// Whether the statement is a SELECT, INSERT, REPLACE, UPDATE or DELETE.
     pub is_query: bool,
     pub is_read_only: bool,
     pub may_write: bool,
@@ -44,14 +44,14 @@ pub struct Prepared {
     pub visibility: Visibility,
     pub schemas: Vec<String>,
     pub ends_transaction: Option<TransactionEnd>,
-    /// Under what its executions are counted.
+    /// The digest under which the statement's executions are counted.
     pub digest: Option<DigestId>,
-    /// The trace that its text names, until it was executed: it is hardly that of all executions.
+    /// The trace context named in the SQL. Only the first execution uses it: later ones are unlikely to belong to it.
     pub parent: Option<TraceParent>,
 }
 
 impl Prepared {
-    /// A statement of which nothing is known but the packets that prepare it.
+    /// Creates a statement from its COM_STMT_PREPARE packets, with nothing else known yet.
     #[must_use]
     pub fn new(prepare_wire: &[u8], lex: LexOptions) -> Self {
         Self {

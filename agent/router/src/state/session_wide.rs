@@ -14,13 +14,13 @@ use crate::pool::insert_id::LastInsertId;
 use crate::pool::settings::Settings;
 use crate::users::{Known, UserPermit};
 
-/// Who the client proved to be, as of one snapshot.
+/// The user that the client authenticated as, according to one routing snapshot.
 #[derive(Debug, Clone)]
 pub struct Account {
     pub user: Arc<Known>,
-    /// As of this one; where it is not the newest any more, the user is looked up anew.
+    /// The snapshot in which the user was looked up. When a newer one arrives, the user is looked up again.
     pub snapshot: Arc<RoutingSnapshot>,
-    /// Among the user's connections; given back with the last of these.
+    /// Counts against the user's connection limit until the last clone of this `Account` is dropped.
     pub permit: Rc<UserPermit>,
 }
 
@@ -38,9 +38,9 @@ pub struct CommonState {
     pub lex: LexOptions,
     /// The running statement is planned again if its keyspace's routing changes while it is held.
     pub may_replan: bool,
-    /// Its transaction or statement has used shards that are being moved, so a switch waits for it. All participants share it.
+    /// The transaction or statement used shards being moved, so a switch waits for it. Shared by all participants.
     pub uses_moving_shards: Rc<Cell<bool>>,
-    /// Reads of this session are to find it.
+    /// The session's writes, which its later reads must see.
     pub written: Writes,
 }
 

@@ -9,7 +9,7 @@ use super::State;
 use crate::error::RouterError;
 use crate::observe::processlist::{Kill, Process};
 
-/// Interrupts the session wherever it waits, unless it is dropped before.
+/// A statement timeout: interrupts the session when it expires, unless it is dropped first.
 #[derive(Debug)]
 pub struct Timer {
     task: JoinHandle<()>,
@@ -39,7 +39,7 @@ impl Drop for Timer {
 }
 
 impl State {
-    /// For use before each part of a statement: a short part would be over before KILL reaches its server.
+    /// Fails if the statement was interrupted. Call it before each part: a short one would end before KILL arrives.
     pub fn check_interrupt(&self) -> Result<(), RouterError> {
         match self.process.order() {
             Some(_) => Err(RouterError::Interrupted),
@@ -47,7 +47,7 @@ impl State {
         }
     }
 
-    /// What commits or undoes a statement must not be hit by the interrupt that was meant for the statement.
+    /// Cancels the timer and any pending interrupt, so that they cannot hit the statement's commit or rollback.
     pub fn stop_interrupts(&self) {
         if let Some(timer) = &self.timer {
             timer.task.abort();

@@ -10,24 +10,24 @@ use vt_sql::{Assignment, Scope, unquote};
 
 use crate::error::RouterError;
 
-/// What the session has set; `None`: as the router is configured.
+/// The router variables that the session has set. `None` means the router's configured default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Variables {
-    /// Replicas that lag by more do not answer. Nothing is set by 2^64 - 1 as well: any lag will do.
+    /// Replicas with more lag than this get no reads. 2^64 - 1 means no limit.
     pub replica_lag_max_ms: Option<u64>,
-    /// How long a read waits on a replica for what the session wrote; 0: it does not.
+    /// How long a read waits for a replica to apply the session's writes; 0: no wait.
     pub read_wait_ms: Option<u64>,
     /// Queries that take longer are ended; 0: no limit.
     pub query_timeout_ms: Option<u64>,
     /// 1: statements that need all shards of a table are refused.
     pub no_scatter: Option<u64>,
-    /// `None`: as the keyspaces are set.
+    /// `None`: the keyspaces' setting applies.
     pub transaction_mode: Option<Mode>,
     /// 1: a session that has chosen a shard may insert there.
     pub targeted_writes: Option<u64>,
-    /// One of [`WORKLOADS`]. Vitess streams by it; here answers always stream.
+    /// One of [`WORKLOADS`]. In Vitess it selects streaming; Vitrail always streams results.
     pub workload: Option<&'static str>,
-    /// `None`: as the keyspace is set.
+    /// `None`: the keyspace's setting applies.
     pub ddl_strategy: Option<DdlStrategy>,
 }
 
@@ -43,7 +43,7 @@ pub enum Mode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlStrategy {
     Direct,
-    /// As a workflow, whose uuid is the answer.
+    /// As a workflow. The statement returns the workflow's UUID.
     Vitess {
         postpones: bool,
         prefers_instant: bool,
@@ -93,7 +93,7 @@ impl DdlStrategy {
     }
 }
 
-/// How the router is configured.
+/// The router's configured defaults for the session variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Defaults {
     pub replica_lag_max_ms: Option<u64>,
@@ -101,11 +101,11 @@ pub struct Defaults {
     pub no_scatter: bool,
 }
 
-/// Longer than any client waits; the server takes no more.
+/// The largest read wait. It is longer than any client waits, and the server accepts no more.
 const READ_WAIT_MS_MAX: u64 = 3_600_000;
 const REPLICA_LAG: &str = "vitrail_replica_lag_max_ms";
 const READ_WAIT: &str = "vitrail_read_wait_ms";
-/// As `max_execution_time` of a server.
+/// The same maximum as for MySQL's `max_execution_time`.
 const QUERY_TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 const WORKLOADS: [&str; 3] = ["OLTP", "OLAP", "DBA"];
 const NAMES: [(&str, Variable); 8] = [
@@ -118,11 +118,11 @@ const NAMES: [(&str, Variable); 8] = [
     ("workload", Variable::Workload),
     ("ddl_strategy", Variable::DdlStrategy),
 ];
-/// Longer texts ask for more than one variable.
+/// A query longer than this cannot be a SELECT of just one router variable.
 const ASKED_LENGTH_MAX: usize = 64;
 
 impl Variables {
-    /// Carries out a SET of these variables alone, all of it or nothing.
+    /// Runs a SET that assigns only router variables. After an error none of them is changed.
     pub fn set(&mut self, assignments: &[Assignment], sql: &[u8]) -> Result<(), RouterError> {
         let mut changed = *self;
         for assignment in assignments {
@@ -139,7 +139,7 @@ impl Variables {
         Ok(())
     }
 
-    /// Sets one to a value as SQL writes it.
+    /// Sets one router variable. `value` is the SQL text of the value.
     pub fn assign(&mut self, name: String, value: &[u8]) -> Result<(), RouterError> {
         let (field, max) = match named(name.as_bytes()) {
             Some(Variable::ReplicaLag) => (&mut self.replica_lag_max_ms, u64::MAX),
@@ -195,7 +195,7 @@ impl Variables {
         self.no_scatter.map_or(defaults.no_scatter, |it| it == 1)
     }
 
-    /// The lag that a replica may have; `None`: any.
+    /// The most lag that a replica may have; `None`: no limit.
     #[must_use]
     pub fn replica_lag_max_ms(&self, defaults: &Defaults) -> Option<u64> {
         let own = self.replica_lag_max_ms.or(defaults.replica_lag_max_ms);
@@ -233,7 +233,7 @@ impl Variables {
     }
 }
 
-/// One of them.
+/// A session variable that exists only in the router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Variable {
     ReplicaLag,
@@ -246,7 +246,7 @@ pub enum Variable {
     DdlStrategy,
 }
 
-/// Whether a text is `SELECT @@name` of one of them and nothing else.
+/// The router variable that `sql` reads, if it is exactly `SELECT @@name`.
 #[must_use]
 pub fn asked(sql: &[u8]) -> Option<Variable> {
     if sql.len() > ASKED_LENGTH_MAX {
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_counts_until_it_is_taken_back() {
+    fn a_set_variable_overrides_the_default_until_it_is_reset() {
         let mut variables = Variables::default();
         let seen = |variables: &Variables| {
             let wait = variables.read_wait(&DEFAULTS).as_millis();
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_set_changes_nothing() {
+    fn an_invalid_set_fails_and_changes_no_variable() {
         let name = || READ_WAIT.to_owned();
         let wrong = || RouterError::WrongValue {
             name: name(),
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_them_alone_is_answered() {
+    fn only_a_select_of_a_single_router_variable_is_recognized() {
         for (sql, expected) in [
             ("SELECT @@vitrail_read_wait_ms", Some(Variable::ReadWait)),
             (

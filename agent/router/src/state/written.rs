@@ -7,17 +7,17 @@ use std::rc::Rc;
 use vt_proto::gtid::GtidSet;
 use vt_proto::ids::ReplicaSetName;
 
-/// All participants of a session share it.
+/// A session's last write on each replica set. All participants of the session share it.
 pub type Writes = Rc<RefCell<BTreeMap<ReplicaSetName, Written>>>;
 
-/// The newest transaction that a session wrote, as its server named it: what replicas apply in order contains all before it.
+/// The GTID of a session's newest write. Replicas apply in order, so one that has it has all earlier writes too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
     text: Rc<str>,
 }
 
 impl Written {
-    /// Reads a GTID or a set of them. `None`: it is neither.
+    /// Parses a GTID or a GTID set. `None` for any other text.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let is_known = |byte: &u8| byte.is_ascii_alphanumeric() || b"-:,_ \n".contains(byte);
@@ -28,7 +28,7 @@ impl Written {
         })
     }
 
-    /// This and the transactions of `position` together.
+    /// The union of this GTID set and `position`.
     #[must_use]
     pub fn with(&self, position: &Self) -> Self {
         let both = format!("{},{}", self.text, position.text);
@@ -43,11 +43,11 @@ impl Written {
         &self.text
     }
 
-    /// The server and the number there, where it is one transaction.
+    /// The source server and the transaction number, if this is a single GTID.
     #[must_use]
     pub fn last(&self) -> Option<(&[u8], u64)> {
         let (source, number) = self.text.rsplit_once(':')?;
-        // Behind the server's name stands at most a tag, which never begins with a digit.
+        // The server's UUID is followed at most by a tag, which never begins with a digit.
         let is_interval = |part: &str| part.starts_with(|it: char| it.is_ascii_digit());
         let is_one = !source.contains(',') && !source.split(':').skip(1).any(is_interval);
         let number = number.parse().ok().filter(|_| is_one)?;
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_position_adds_to_what_was_written() {
+    fn with_returns_the_union_of_two_gtid_sets() {
         let server = "b96f0e88-e690-11f1-8ddc-02fc00000001";
         let of = |numbers: &str| Written::parse(format!("{server}:{numbers}").as_bytes()).unwrap();
         assert_eq!(of("9").with(&of("1-7")), of("1-7:9"));
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_last_is_kept() {
+    fn last_returns_only_a_single_gtid() {
         for (text, expected) in [
             (&b"a-b:7"[..], Some(("a-b", 7))),
             (b"a-b:tag:7", Some(("a-b:tag", 7))),

@@ -20,41 +20,41 @@ use super::fold::{Gtid, gtid_of};
 use super::{Stop, lacks_right, may_stream, unreadable};
 use crate::error::RouterError;
 
-/// A longer transaction is sent as it comes.
+/// The most bytes buffered of one transaction. A longer one is forwarded as it arrives.
 pub(super) const HELD_BYTES_MAX: usize = 1 << 20;
-/// Of a client's set. A set that grew by failovers alone has far fewer.
+/// The most intervals in a client's GTID set. A set that grew only by failovers has far fewer.
 const INTERVALS_MAX: usize = 4_096;
-/// The agents' own tables, such as their heartbeat. Readers look up each table of a stream, and stop at one that they may not see.
+/// The schema of the agents' tables, such as the heartbeat. Clients look up each table and fail on one they cannot see.
 const INTERNAL_SCHEMA: &str = "vitrail";
-/// They have no rows of any keyspace: the agents' own schema, and what sessions use in place of none.
+/// Schemas without rows of any keyspace: the agents' schema, and those used by sessions without a database.
 const OPEN_SCHEMAS: [&str; 3] = ["", INTERNAL_SCHEMA, "information_schema"];
 
 #[derive(Debug)]
 pub struct Feed {
-    /// What the client had, and every whole transaction in or before `ready`.
+    /// The client's starting GTID set, plus every complete transaction that was sent or is in `ready`.
     pub have: GtidSet,
     /// Packets for the client.
     pub ready: Vec<u8>,
-    /// Of the next packet.
+    /// The sequence id of the next packet.
     pub sequence: u8,
-    /// What the client expects of the next event: as it said itself, then as the last format description says.
+    /// Whether the client expects checksums: first as it requested, then as the last format description says.
     pub(super) checksums: bool,
     pub(super) wants_heartbeats: bool,
     reader: StreamReader,
     is_first: bool,
     open: Option<Gtid>,
     held: Vec<Bytes>,
-    /// Of the open transaction so far, held or sent.
+    /// The bytes of the open transaction so far, buffered or sent.
     open_bytes: usize,
     /// Whether all tables of the open transaction so far are the agents' own. `None` before its first table.
     is_internal: Option<bool>,
-    /// The open transaction is a workflow's.
+    /// The open transaction was written by a workflow.
     is_copy: bool,
-    /// The open transaction has had an event that is no statement and no table.
+    /// The open transaction has had an event other than a statement or a table map.
     has_rows: bool,
-    /// The rows that come are the decision of an atomic commit.
+    /// The next row events belong to the table of atomic commit decisions.
     is_at_decision: bool,
-    /// Some of its events are left out, and those behind its GTID have `rest_length` bytes without them.
+    /// Some events of the open transaction were dropped. Those that remain after its GTID have `rest_length` bytes.
     has_dropped: bool,
     rest_length: u64,
 }
@@ -64,7 +64,7 @@ fn source(sid: [u8; 16], tag: &[u8]) -> Result<GtidSource, Malformed> {
         .map_err(|_| Malformed("a GTID whose tag is not valid"))
 }
 
-/// The schema of which this event says that it is the old copy of a shard that has moved.
+/// The schema that this event marks as the old copy of a moved shard, if any.
 pub(super) fn old_copy_in(found: &Event<'_>) -> Option<String> {
     let Event::Statement { text, .. } = found else {
         return None;
@@ -113,7 +113,7 @@ impl Feed {
         })
     }
 
-    /// Gets ready for the next source. False where the client has a part of a transaction: it drops that only with its connection.
+    /// Prepares for the next source. False if the client has part of a transaction, which only a disconnect discards.
     pub fn change_source(&mut self) -> bool {
         (self.reader, self.is_first, self.open) = (StreamReader::default(), true, None);
         self.held.clear();
@@ -125,7 +125,7 @@ impl Feed {
         self.open.is_some()
     }
 
-    /// `check_old_copy` may refuse a transaction that says that a schema has moved away.
+    /// Processes one event. `check_old_copy` may refuse a transaction that marks a schema as moved away.
     pub fn take(
         &mut self,
         event: Bytes,
@@ -146,7 +146,7 @@ impl Feed {
             self.leave_out(&event);
             return Ok(());
         }
-        // Every source begins with a rotation that has a checksum.
+        // Every source begins with a rotate event that has a checksum.
         let is_first = std::mem::take(&mut self.is_first);
         match found {
             Event::Between if is_first && !self.checksums => self.put(&without_checksum(&event)),
@@ -181,7 +181,7 @@ impl Feed {
         Ok(())
     }
 
-    /// That row is in the transaction of the application's rows, and readers stop at a table that they may not see.
+    /// Whether the event belongs to a commit decision row. It is hidden: clients fail on a table that they cannot see.
     fn is_of_decision(&mut self, found: &Event<'_>, event: &[u8]) -> bool {
         if let Event::Table { schema, table } = found {
             self.is_at_decision = (*schema, *table) == (SCHEMA.as_bytes(), DECISIONS.as_bytes());
@@ -191,7 +191,7 @@ impl Feed {
 
     fn leave_out(&mut self, event: &[u8]) {
         if self.open_bytes > HELD_BYTES_MAX {
-            // The client has the transaction's length already.
+            // The transaction's length was sent already, so send a blank event of the same size.
             self.put(&blanked(event, self.reader.has_checksums()));
         } else {
             self.has_dropped = true;
@@ -212,7 +212,7 @@ impl Feed {
         }
     }
 
-    /// Copied rows are no changes, so clients get an empty transaction in their place, and an ALTER TABLE for its switch.
+    /// Hides a workflow's transaction: clients get an empty one for copied rows, and an ALTER TABLE for the switch.
     fn take_of_workflow(
         &mut self,
         found: &Event<'_>,
@@ -281,7 +281,7 @@ impl Feed {
         }
     }
 
-    /// The transaction itself stays: without its GTID, the client's position would have a gap for each heartbeat.
+    /// Drops the buffered rows but keeps the GTID. Otherwise the client's position would have a gap for each heartbeat.
     fn drop_held_rows(&mut self) {
         let events: Vec<&[u8]> = self.held.iter().map(|it| &it[..]).collect();
         if let Some(kept) = without_rows(&events, self.reader.has_checksums()) {
@@ -298,7 +298,7 @@ impl Feed {
     }
 }
 
-/// A client that filters by schema, or keeps the definitions of tables, would go wrong without noticing.
+/// The error for a workflow's switch, which a client that filters by schema or caches table definitions would miss.
 pub(super) fn switched(transaction: Option<&Gtid>) -> RouterError {
     let mut gtid = GtidSet::new();
     if let Some((source, number)) = transaction.cloned() {
@@ -310,10 +310,10 @@ pub(super) fn switched(transaction: Option<&Gtid>) -> RouterError {
     ))
 }
 
-/// The log also has keyspaces that were deleted, or made after the stream began. A table is named before its rows come.
+/// Checks the user's rights on the event's schemas: the log also has keyspaces that were deleted or created later.
 fn check_schemas(found: &Event<'_>, event: &[u8], user: &User) -> Result<(), RouterError> {
     let kind = EventHeader::parse(event)?.kind;
-    // Nobody sees from outside whose rows and texts these hold.
+    // The router cannot tell which schemas the rows and SQL inside these events belong to.
     if matches!(kind, EventType::TRANSACTION_PAYLOAD | EventType::ROWS_QUERY) {
         return Err(lacks_right(user, "'*'"));
     }
@@ -345,7 +345,7 @@ pub(super) mod tests {
             .into()
     }
 
-    /// Its GTID, its table, and so many bytes of rows, twice.
+    /// A transaction with a GTID, a table map, and two row events of `rows` bytes each.
     fn transaction(number: u64, schema: &str, rows: usize) -> Vec<Bytes> {
         let rows = event(30, &vec![7; rows]);
         with_gtid(number, vec![table(schema), rows.clone(), rows])
@@ -426,7 +426,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_decision_of_an_atomic_commit_does_not_leave() {
+    fn the_decision_row_of_an_atomic_commit_is_hidden_from_the_client() {
         let names = [&[0; 8][..], b"\x07vitrail\0\x10commit_decisions"].concat();
         let (decision, commit) = ([event(19, &names), event(30, &[9; 40])], event(16, &[0; 8]));
         for (length, kinds) in [
@@ -448,7 +448,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nothing_of_a_foreign_keyspace_leaves() {
+    fn events_of_a_keyspace_without_the_stream_right_are_not_sent() {
         for (schema, place, passes) in [
             ("shop", "shop", true),
             ("shop$_80", "shop", true),

@@ -14,12 +14,12 @@ use vt_wire::binlog::rows::{is_xa_prepare, statement_event};
 use vt_wire::binlog::stream::{Begin, Event, StreamReader};
 use vt_wire::binlog::xa::{XaStatement, commit_event, rotation_at, with_length};
 
-/// Of all prepared branches of one stream. The rows of others are read again at their commit.
+/// The most bytes buffered for all prepared branches of a stream. Other branches are read again at their commit.
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// Further branches are looked for again at their commit.
+/// The most prepared branches that are remembered. Others are searched for in the log at their commit.
 const BRANCHES_MAX: usize = 10_000;
 
-/// One transaction.
+/// The GTID of one transaction: its source and its number.
 pub type Gtid = (GtidSource, u64);
 
 pub fn gtid_of(begin: &Begin) -> Result<Gtid, Malformed> {
@@ -34,7 +34,7 @@ pub struct Branch {
     pub gtid: Gtid,
     length: u64,
     has_checksums: bool,
-    /// `None`: they are too many to keep.
+    /// `None` if the events were too large to buffer.
     pub events: Option<Vec<u8>>,
 }
 
@@ -42,7 +42,7 @@ pub struct Branch {
 #[derive(Debug)]
 pub struct Commit {
     pub xid: Vec<u8>,
-    /// `None`: it was prepared before this stream began.
+    /// `None` if the branch was prepared before this stream began.
     pub branch: Option<Branch>,
     gtid_event: Bytes,
     last_event: Bytes,
@@ -66,13 +66,13 @@ enum Position {
 
 #[derive(Debug, Default)]
 pub struct Folder {
-    /// What the client is to get, in order.
+    /// The events to send to the client, in order.
     pub output: VecDeque<Folded>,
     reader: StreamReader,
     position: Position,
     prepared: BTreeMap<Vec<u8>, Branch>,
     kept_bytes: usize,
-    /// The output may be longer than the log since the last heartbeat.
+    /// An XA transaction was rewritten since the last heartbeat, so the output may be longer than the source's log.
     has_folded: bool,
 }
 
@@ -93,7 +93,7 @@ impl Commit {
     }
 }
 
-/// Whether an event of an XA transaction stands between XA START and XA END. `is_inside`: further events follow it.
+/// Whether an event of an XA transaction lies between XA START and XA END. `is_inside`: more events follow it.
 pub fn is_of_branch(found: &Event<'_>, is_inside: bool) -> bool {
     match found {
         Event::Statement { text, .. } => XaStatement::parse(text).is_none(),
@@ -102,7 +102,7 @@ pub fn is_of_branch(found: &Event<'_>, is_inside: bool) -> bool {
     }
 }
 
-/// The single events of [`Branch::events`].
+/// Splits [`Branch::events`] into single events.
 pub fn split(events: Vec<u8>) -> impl Iterator<Item = Bytes> {
     let mut rest = Bytes::from(events);
     std::iter::from_fn(move || {
@@ -112,7 +112,7 @@ pub fn split(events: Vec<u8>) -> impl Iterator<Item = Bytes> {
 }
 
 impl Folder {
-    /// The next source repeats whatever the client lacks. Prepared branches stay known.
+    /// Resets for a new source, which resends whatever the client lacks. Prepared branches are kept.
     pub fn change_source(&mut self) {
         (self.reader, self.position) = Default::default();
         self.output.clear();
@@ -219,7 +219,7 @@ impl Folder {
         Some(branch)
     }
 
-    /// Takes over the branches that another has found prepared at the same position.
+    /// Adds the prepared branches that another `Folder` has found at the same position.
     pub fn learn_from(&mut self, other: Self) {
         for (xid, branch) in other.prepared {
             self.keep(xid, branch);
@@ -237,7 +237,7 @@ impl Folder {
         })));
     }
 
-    /// Without its GTID the client's position would have a gap.
+    /// Emits an empty transaction under this GTID, so that the client's position has no gap.
     fn put_empty(&mut self, gtid_event: &[u8], like: &[u8]) -> Result<(), Malformed> {
         let sums = self.reader.has_checksums();
         let [begin, commit] = ["BEGIN", "COMMIT"].map(|it| statement_event(like, "", it, sums));
@@ -267,7 +267,7 @@ mod tests {
         )
     }
 
-    /// Each transaction that leaves, by its number and the kinds of its events. A reader checks their lengths.
+    /// Describes each output transaction by its number and its event types. A `StreamReader` checks their lengths.
     fn folded(transactions: &[Vec<Bytes>]) -> Vec<String> {
         let (mut folder, mut reader) = (Folder::default(), StreamReader::default());
         transactions
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_leave_only_with_their_commit() {
+    fn the_rows_of_an_xa_transaction_are_sent_only_at_its_commit() {
         let log = [
             branch(1, "a", 300, false),
             branch(2, "b", 10, false),

@@ -43,7 +43,7 @@ struct Part<'a> {
     reader: StreamReader,
     head: Option<Head>,
     has_ended: bool,
-    /// The rows that it has inserted just before the position are not known yet.
+    /// The rows that this replica set inserted just before the client's position have not been read yet.
     must_look_back: bool,
 }
 
@@ -57,7 +57,7 @@ struct Merge<'a> {
     is_switching: bool,
 }
 
-/// Every shard has all their rows.
+/// The names of the keyspace's reference tables, of which every shard has all rows.
 fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
     let parsed = keyspace
         .vschema
@@ -81,7 +81,7 @@ fn reference_tables(keyspace: &KeyspaceRoute) -> Vec<Vec<u8>> {
 }
 
 impl Merge<'_> {
-    /// Between two transactions: takes over the newest routing, and reads the replica sets that the position needs.
+    /// Between transactions: loads the newest routing, and opens the logs of the replica sets that the position needs.
     fn renew(&mut self, name: &str, feed: &mut Feed) -> Result<(), Stop> {
         let topology = &self.reader.worker.topology;
         let is_new = !self
@@ -251,7 +251,7 @@ impl Streamer<'_> {
         rewriter: &mut Rewriter,
         feed: &mut Feed,
     ) -> Result<(), Stop> {
-        // It may have waited long for its turn.
+        // This log may have waited long for the other replica sets, which must not count as an outage.
         part.log.heard = Instant::now();
         // A clone has the transactions of its donor too.
         let is_new = !feed.have.has(&head.gtid.0, head.gtid.1);

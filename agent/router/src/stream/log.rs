@@ -23,14 +23,14 @@ use crate::backend::Worker;
 use crate::error::RouterError;
 use crate::state::Role;
 
-/// A log without a source for so long ends its client's connection.
+/// If a log has no source for this long, the client's connection is closed.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
-/// One event may have a gigabyte; between transactions the heartbeats come.
+/// Read timeouts: between transactions, when heartbeats arrive, and inside one, where an event may be a gigabyte.
 const SILENCE_MAX: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(120)];
 /// MySQL's ER_SOURCE_FATAL_ERROR_READING_BINLOG.
 const LOG_UNREADABLE: u16 = 1236;
 
-/// What a client has asked for, whichever replica set is read.
+/// The parameters of a client's stream that are the same for all replica sets.
 #[derive(Clone, Copy)]
 pub struct LogRequest<'a> {
     pub worker: &'a Worker,
@@ -38,7 +38,7 @@ pub struct LogRequest<'a> {
     pub role: Role,
     pub session: u64,
     pub heartbeat: Duration,
-    /// It wants nothing behind the present end of the log.
+    /// The client wants the stream to stop at the current end of the log.
     pub ends: bool,
 }
 
@@ -51,7 +51,7 @@ pub enum Next {
 
 enum Source {
     Server(Box<BinlogStream>, Witness),
-    /// With the transactions that the server has purged. They were committed long ago, so nobody needs to confirm them.
+    /// The archive, and the transactions that the server purged. They are old, so the primary need not confirm them.
     Archive(Box<dyn Replay>, GtidSet),
 }
 
@@ -61,10 +61,10 @@ pub struct Log<'a> {
     servers: Option<Servers>,
     source: Option<Source>,
     folder: Folder,
-    /// Of an XA transaction that has committed: events that are ready, rows that are read again, and its last event.
+    /// For a committed XA transaction: the events ready to send, the rows being read again, and its last event.
     queue: VecDeque<Bytes>,
     again: Option<(Events, Bytes)>,
-    /// When a source gave something last.
+    /// When a source last delivered a transaction or a heartbeat.
     pub heard: Instant,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Makes the next call begin with another source. False: it has been without one for too long.
+    /// Drops the source, so that the next read opens another. False if the log has had no source for too long.
     pub fn change_source(&mut self) -> bool {
         (self.source, self.again) = (None, None);
         self.queue.clear();
@@ -90,7 +90,7 @@ impl<'a> Log<'a> {
         self.heard.elapsed() < OUTAGE_MAX
     }
 
-    /// `have` is what the client has, with every whole transaction that this log has given.
+    /// Reads the next event. `have` is the client's position, including every complete transaction returned so far.
     pub async fn next(&mut self, have: &GtidSet) -> Result<Next, Stop> {
         loop {
             let event = match self.queue.pop_front() {
@@ -115,7 +115,7 @@ impl<'a> Log<'a> {
             if kind.is_gtid() {
                 self.confirm(&event).await?;
             }
-            // Not for other events: every source sends a few at its start, also one that fails behind them each time.
+            // Other events do not count as progress: even a source that always fails sends a few at its start.
             if kind.is_gtid() || matches!(kind, EventType::HEARTBEAT | EventType::HEARTBEAT_V2) {
                 self.heard = Instant::now();
             }
@@ -235,7 +235,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// A replica may lack the newest transactions that the client has.
+    /// A reader of past transactions on the primary, because a replica may lack the client's newest ones.
     pub fn past_at_primary(&self) -> Result<Past<'a>, Stop> {
         Ok(Past {
             shared: self.reader.shared,
@@ -289,7 +289,7 @@ fn of_archive(ReplayError { text, lasts }: ReplayError, purged: &GtidSet) -> Sto
     }
 }
 
-/// A file that was purged a moment ago is in the archive at the next attempt. Any other file that cannot be read stays so.
+/// Classifies the error that ended a dump. A purged file is retried from the archive; other unreadable files are fatal.
 fn ended_by(error: ConnectionError) -> Stop {
     let ConnectionError::Refused { code, message } = error else {
         return error.into();

@@ -10,7 +10,7 @@ use super::fold::Gtid;
 use super::may_stream;
 use crate::error::RouterError;
 
-/// A position without the servers from which this replica set was cloned. They have gone on writing, and it has lost nothing.
+/// `have` without the GTIDs of servers that this replica set was cloned from. Their later writes do not count as lost.
 pub fn without_inherited(
     snapshot: &RoutingSnapshot,
     set: &ReplicaSetName,
@@ -31,9 +31,9 @@ pub fn without_inherited(
     })
 }
 
-/// Ends a stream where shards of its keyspace leave or reach its replica set. The client would miss rows without noticing.
+/// Ends a stream when shards of its keyspace move from or to its replica set, as the client would silently miss rows.
 ///
-/// `start` is the position with which the client came, and `have` its present one.
+/// `start` is the client's position when it connected, and `have` its current one.
 pub fn check_moves(
     handovers: &[Handover],
     set: &ReplicaSetName,
@@ -91,9 +91,10 @@ pub fn other_moves(
     found
 }
 
-/// Ends a stream whose router has missed a move. Transaction `gtid` of `set` says that `schema` is only an old copy there.
+/// Ends a stream whose router has missed a move. Transaction `gtid` of `set` marks `schema` as an old copy there.
 ///
-/// Behind it the shard may return, and the client would get later changes before those that the other replica set has made.
+/// The shard may move back later, and the client would then get those changes before the other replica set's earlier
+/// ones.
 pub fn check_old_copy(
     keyspace: &KeyspaceRoute,
     set: &ReplicaSetName,

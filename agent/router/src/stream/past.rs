@@ -14,12 +14,12 @@ use crate::Shared;
 use crate::archive::{Replay, ReplayError};
 use crate::error::RouterError;
 
-/// How many of each server's newest transactions are searched for an XA PREPARE, one attempt after the other.
+/// How many of each server's newest transactions are searched for an XA PREPARE, in successive attempts.
 const DEPTHS: [u64; 4] = [100, 10_000, 1_000_000, u64::MAX];
-/// A server first looks through the file that has the wanted transactions.
+/// The read timeout. It is long, because a server first scans the file that has the wanted transactions.
 const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(120);
 
-/// Where the transactions of a stream are.
+/// The replica set and server from which a stream's past transactions are read again.
 pub struct Past<'a> {
     pub shared: &'a Shared,
     pub set: ReplicaSetName,
@@ -53,7 +53,7 @@ fn not_found(why: &str) -> Stop {
 }
 
 impl Past<'_> {
-    /// Either all of `wanted` are purged, or none.
+    /// Opens a reader for `wanted`, of which either all or none must be purged.
     pub async fn open(&self, wanted: GtidSet) -> Result<Events, Stop> {
         let mut server = connect(&self.shared.access, &self.server).await?;
         let purged = ask_set(&mut server, "SELECT @@GLOBAL.gtid_purged").await?;
@@ -95,7 +95,7 @@ impl Past<'_> {
         Ok((logged, archived))
     }
 
-    /// Finds a branch that was prepared at the position `have`. `folder` learns of the others that it passes.
+    /// Finds a branch that was in the prepared state at position `have`. Other branches found are added to `folder`.
     pub async fn find(
         &self,
         xid: &[u8],
@@ -132,7 +132,7 @@ impl Past<'_> {
 }
 
 impl Events {
-    /// The next event, and whether it stands between XA START and XA END if its transaction is a branch.
+    /// The next event, and whether it lies between XA START and XA END if its transaction is a branch.
     pub async fn next(&mut self) -> Result<Option<(Bytes, bool)>, Stop> {
         while !self.remaining.is_empty() || self.reader.is_inside() {
             let event = match &mut self.source {

@@ -25,13 +25,13 @@ use crate::state::{Database, State};
 use crate::users::Known;
 
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Servers send a heartbeat at least so often, also for a client that wants none.
+/// Servers send a heartbeat at least this often, even if the client asked for none.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
-/// So much is gathered for one write while the source has more.
+/// How many bytes are collected for one write to the client while the source has more.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Whose binary log a session means.
+/// Which binary log a session reads: that of a replica set, or of a keyspace.
 #[derive(Debug, Clone)]
 pub enum Meant {
     ReplicaSet(ReplicaSetName),
@@ -41,11 +41,11 @@ pub enum Meant {
 pub struct Stream {
     pub meant: Meant,
     pub feed: Feed,
-    /// The client's own for heartbeats.
+    /// The heartbeat period that the client asked for.
     pub period: Option<Duration>,
-    /// It wants nothing behind the present end of the log.
+    /// The client wants the stream to stop at the current end of the log.
     pub ends: bool,
-    /// How the servers compare the names of tables, if the user has rights on single ones.
+    /// How the servers compare table names. Needed if the user has rights on individual tables.
     pub name_case: NameCase,
 }
 
@@ -67,7 +67,7 @@ impl Streamer<'_> {
         user.ok_or_else(|| RouterError::UserDropped(self.state.user.clone()))
     }
 
-    /// Fails unless the session's user may read that log.
+    /// The binary log that the session reads. Fails unless the user may read it.
     pub fn log_meant(&self) -> Result<Meant, RouterError> {
         let (snapshot, user) = (self.worker.topology.load(), self.user()?);
         match &self.state.common.database {
@@ -83,7 +83,7 @@ impl Streamer<'_> {
         }
     }
 
-    /// Returns well only at the end of the log, for a client that wants no more.
+    /// Streams the log, changing sources as needed. Returns `Ok` only at its end, if the client asked to stop there.
     pub async fn follow_sources(&mut self, stream: &mut Stream) -> Result<(), Stop> {
         let reader = LogRequest {
             worker: self.worker,
@@ -160,7 +160,7 @@ impl Streamer<'_> {
         read.try_for_each(|it| check_old_copy(it, set, schema, gtid))
     }
 
-    /// Whether the user still may.
+    /// Checks that the user still exists and may still read the log.
     pub(super) fn check_user(&mut self) -> Result<(), Stop> {
         let before = self.known_user().map(Arc::as_ptr);
         renew_account(self.worker, self.shared, self.client, self.state)?;
@@ -170,7 +170,7 @@ impl Streamer<'_> {
         Ok(())
     }
 
-    /// Waits for a source. The packets that are ready leave before any wait, and when there are enough of them.
+    /// Awaits `work`, a read from a source. The `ready` packets are sent before any wait, and when there are enough.
     pub(super) async fn pull<T>(
         &mut self,
         ready: &mut Vec<u8>,
@@ -188,7 +188,7 @@ impl Streamer<'_> {
         self.listen(work).await
     }
 
-    /// Waits for something, unless the client leaves. What it sends meanwhile, such as pings, gets no answer, as at a server.
+    /// Awaits `work`, unless the client disconnects. Client input meanwhile, such as pings, is ignored, as MySQL does.
     async fn listen<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Stop> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -203,7 +203,7 @@ impl Streamer<'_> {
         }
     }
 
-    /// While a client takes nothing, the router reads nothing: the server's binary log is the buffer.
+    /// Sends the ready packets. While the client does not read, nor does the router: the server's log is the buffer.
     pub async fn flush(&mut self, ready: &mut Vec<u8>) -> Result<(), Stop> {
         for part in std::mem::take(ready).chunks(WRITE_BYTES) {
             let limit = self.shared.client_write_time_max;

@@ -15,7 +15,7 @@ use crate::error::RouterError;
 use crate::net::server_tls::ServerTls;
 use crate::pool::connection::Access;
 
-/// For a question that a server answers from memory.
+/// The timeout for a query that a server answers from memory.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl From<ConnectionError> for Stop {
@@ -24,7 +24,7 @@ impl From<ConnectionError> for Stop {
     }
 }
 
-/// Always with TLS, as replication is.
+/// Connects to a server as the stream user, always with TLS, as replication does.
 pub async fn connect(access: &Access, endpoint: &Endpoint) -> Result<Connection, Stop> {
     let own = || ServerTls::encrypt().ok()?.config();
     let tls = access.tls.config().or_else(own);
@@ -46,7 +46,7 @@ pub async fn connect(access: &Access, endpoint: &Endpoint) -> Result<Connection,
     }
 }
 
-/// The set in the first column of the only row. No row is a server that is closed.
+/// Runs a query that returns one GTID set. No row means that the server does not accept writes.
 pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop> {
     let rows: Vec<Row> = server.query(sql, ANSWER_TIME_MAX).await?;
     let text = rows.into_iter().flatten().flatten().next();
@@ -54,7 +54,7 @@ pub async fn ask_set(server: &mut Connection, sql: &str) -> Result<GtidSet, Stop
     set.ok_or_else(|| Stop::Lost("the primary is not accepting writes".to_owned()))
 }
 
-/// Knows what no failover will take back.
+/// Tracks the transactions that the primary has committed, which no failover can lose.
 ///
 /// A server dumps a transaction before any replica has acknowledged it, but an open primary commits it only afterwards.
 pub struct Witness {
@@ -76,7 +76,7 @@ impl Witness {
         self.committed.has(source, *number)
     }
 
-    /// Waits a moment for the commit of this transaction, and learns of all others.
+    /// Waits briefly for this transaction to commit, then reloads the set of committed transactions.
     pub async fn ask(&mut self, (source, number): &Gtid) -> Result<(), Stop> {
         let mut gtid = GtidSet::new();
         gtid.add(source.clone(), *number, *number);
@@ -86,7 +86,7 @@ impl Witness {
         Ok(())
     }
 
-    /// Refuses a client that has transactions of the set's servers which the set itself has lost.
+    /// Refuses a client that has transactions from this replica set's servers which the replica set has lost.
     pub fn check_position(&self, have: &GtidSet) -> Result<(), RouterError> {
         let more = have.subtract(&self.committed);
         let ours = self.committed.sources().map(|it| more.of_server(it.uuid()));

@@ -22,7 +22,7 @@ use crate::error::RouterError;
 use crate::state::Written;
 
 impl Streamer<'_> {
-    /// `None` for any other statement, and for a user who may not stream.
+    /// Answers SHOW BINARY LOG STATUS or SHOW BINARY LOGS. `None` for other statements, or if the user may not stream.
     pub async fn show_log(&mut self, sql: &[u8]) -> Option<Result<TextResult, RouterError>> {
         let columns = log_question(sql)?;
         let rows = match self.log_meant().ok()? {
@@ -74,7 +74,7 @@ impl Streamer<'_> {
         Ok(rows)
     }
 
-    /// One file that begins now. Its position has everything of the replica sets that have the keyspace, or had it.
+    /// Describes a keyspace's log as one new file. Its position covers all replica sets that hold or held the keyspace.
     async fn log_of_keyspace(
         &mut self,
         name: &str,
@@ -113,8 +113,8 @@ impl Streamer<'_> {
         Ok(row(&[&file, "4", "", "", &all.to_string()]))
     }
 
-    /// The server that answers the session's reads, and from now on if none has yet. A position from another one may be ahead of these
-    /// reads, and the rows in between would be neither in the client's snapshot nor in its stream.
+    /// The server that answers the session's reads; chooses one if there is none yet. Another server's position may be
+    /// ahead of these reads, and the rows in between would be in neither the client's snapshot nor its stream.
     fn reading_server(&mut self, set: &ReplicaSetName) -> Option<Endpoint> {
         let lease = self.state.lease.as_ref();
         if let Some(lease) =
@@ -130,7 +130,7 @@ impl Streamer<'_> {
         }
     }
 
-    /// Should the session's reads go to another replica later, they wait there for the position as for the session's own writes.
+    /// Adds `position` to the session's writes, so that later reads on any replica wait for it.
     fn await_position(&self, set: ReplicaSetName, position: Written) {
         let mut written = self.state.common.written.borrow_mut();
         let both = written.get(&set).map(|it| it.with(&position));
@@ -169,7 +169,7 @@ const STATUS: &[&str] = &[
     "Executed_Gtid_Set",
 ];
 
-/// The columns of the answer, if the text asks about the binary log. Old and new words both count, whatever release the servers are.
+/// The result's columns, if `sql` asks about the binary log. Old and new syntax work with any server version.
 fn log_question(sql: &[u8]) -> Option<&'static [&'static str]> {
     let text = std::str::from_utf8(sql).ok().filter(|it| it.len() < 64)?;
     let text = text.trim().trim_end_matches(';').to_ascii_lowercase();

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, RoutingVersion};
 
-/// Beyond so many tables, a switch counts for its whole keyspace.
+/// Beyond this many remembered tables, a switch is recorded for its whole keyspace.
 const TABLES_MAX: usize = 4_096;
-/// A little less than the engine gives open transactions before it locks the table.
+/// A little less than the time that the copy engine gives open transactions before it locks the table.
 const GRACE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Alters(Mutex<SwitchedTables>);
 
 #[derive(Debug, Default)]
 struct SwitchedTables {
-    /// By keyspace and table. An empty table stands for all.
+    /// The routing version of the last switch, by keyspace and table. An empty table name means all tables.
     switched: BTreeMap<(String, String), RoutingVersion>,
     held_since: BTreeMap<(String, String), Instant>,
 }
@@ -71,7 +71,7 @@ impl Alters {
         newer.map(|it| it.0.clone()).collect()
     }
 
-    /// Those that the engine may rename at any moment, although transactions are open.
+    /// The tables that the copy engine may rename at any moment, even though transactions are open.
     pub fn imminent(&self) -> Vec<(String, String)> {
         let known = self.lock();
         let due = known.held_since.iter().filter(|it| it.1.elapsed() >= GRACE);

@@ -1,4 +1,4 @@
-//! Decides whether a further participant joins as an XA branch. MySQL wants to know that before its first statement.
+//! Decides whether a further participant joins as an XA branch. MySQL needs XA START before the first statement.
 
 use std::time::SystemTime;
 
@@ -15,7 +15,7 @@ use crate::error::RouterError;
 use crate::state::variables::Mode;
 use crate::state::{Joined, Role, State};
 
-/// The mode that the session has chosen, else the one of these keyspaces. `None`: nobody has chosen one.
+/// The session's transaction mode, or else that of these keyspaces. `None` if neither has set one.
 pub fn chosen_mode<'a>(
     snapshot: &RoutingSnapshot,
     own: &'a State,
@@ -48,7 +48,7 @@ pub fn mode_in_force(snapshot: &RoutingSnapshot, own: &State) -> TransactionMode
     })
 }
 
-/// An XID for a session's connection. The server would convert quoted names to its `character_set_connection`.
+/// An XID as SQL with hex literals, because the server would convert quoted names to `character_set_connection`.
 pub(super) fn literal(xid: &Xid) -> String {
     let quoted = xid.to_string();
     let parts = quoted.split(',').map(|part| match part.starts_with('\'') {
@@ -58,21 +58,21 @@ pub(super) fn literal(xid: &Xid) -> String {
     Vec::from_iter(parts).join(",")
 }
 
-/// Opens a transaction's snapshot. It asks for a row that does not exist, so it waits for no lock at any isolation level.
+/// A query that opens a transaction's snapshot. Its row does not exist, so it waits for no lock at any isolation level.
 #[must_use]
 pub fn open_snapshot() -> String {
     format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 0 LIMIT 1")
 }
 
 impl Transaction {
-    /// Whether its commit may take two phases, or be refused because it cannot.
+    /// Whether the commit may need two phases, or be refused because they are not possible.
     #[must_use]
     pub fn may_be_atomic(&self) -> bool {
         let mut open = self.others.iter().filter(|it| it.state.is_in_transaction());
         open.any(|it| it.state.joined.is_some())
     }
 
-    /// That of the open branches, else a new one. An id is never used for a second commit.
+    /// The commit id of the open branches, or else a new one. An id is never used for a second commit.
     pub(super) fn commit_id(&self) -> CommitId {
         let open = self.others.iter().filter(|it| it.state.is_in_transaction());
         let known = open.filter_map(|it| it.state.xid()).next();
@@ -120,8 +120,8 @@ impl Transaction {
     }
 }
 
-/// A statement for the connection that `state` holds, also while its primary hands over. The router knows what it does
-/// to the connection, so its text has no effect on the session.
+/// A request that runs on the connection that `state` holds, even during a switchover. The router knows the statement's
+/// effect, so its SQL does not update the session's state.
 pub(super) fn step(sql: &str, state: &State) -> Result<Request, RouterError> {
     let mut request = internal::plain_request(sql.as_bytes(), state);
     if state.lease.is_none() {
@@ -154,7 +154,7 @@ pub(super) async fn rows_of_step(
     Ok(TextResult::parse(&answer, state.shared_capabilities())?)
 }
 
-/// Sends XA END to a branch, unless that is done.
+/// Sends XA END to a branch, unless it was sent already.
 pub(super) async fn end(worker: &Worker, state: &mut State) -> Result<(), RouterError> {
     let open = state.joined.as_deref_mut().filter(|it| !it.is_ended);
     let Some(Joined {

@@ -1,5 +1,5 @@
 //! The isolation level and access mode of a transaction, which each further participant must get too. The session's
-//! variables do not say them: SET TRANSACTION and START TRANSACTION overrule those, and they can change in mid-transaction.
+//! variables are not enough: SET TRANSACTION and START TRANSACTION override them, and they can change mid-transaction.
 
 use std::rc::Rc;
 
@@ -36,7 +36,7 @@ fn level_of(settings: &Settings) -> &[u8] {
 }
 
 impl Characteristics {
-    /// Before each statement that runs outside a transaction, and so may begin one.
+    /// Records the session's variables. Called before each statement outside a transaction, since it may begin one.
     pub fn follow_session(&mut self, settings: &Rc<Settings>) {
         if self
             .at_start
@@ -52,7 +52,7 @@ impl Characteristics {
         }
     }
 
-    /// After a SET TRANSACTION that has succeeded.
+    /// Records a SET TRANSACTION that has succeeded.
     pub fn choose(&mut self, sql: &[u8]) {
         let subjects = |sql: &[u8]| (sets_level(sql), sets_access(sql));
         self.chosen.retain(|it| subjects(it) != subjects(sql));
@@ -67,7 +67,7 @@ impl Characteristics {
         !self.chosen.is_empty()
     }
 
-    /// The session's level when the open transaction began. `now` are its present variables.
+    /// The session's isolation level when the open transaction began. `now` is the session's current variables.
     pub fn session_level<'a>(&'a self, now: &'a Settings, is_open: bool) -> &'a [u8] {
         level_of(self.at_start.as_deref().filter(|_| is_open).unwrap_or(now))
     }
@@ -80,7 +80,8 @@ impl Characteristics {
         )
     }
 
-    /// What a connection with the variables `now` runs before it joins. `is_read_only` is `None` if the transaction has not begun.
+    /// The SET TRANSACTION statements for a joining connection with the variables `now`. `is_read_only` is `None`
+    /// before BEGIN.
     pub fn statements(&self, now: &Settings, is_read_only: Option<bool>) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         let level = self.session_level(now, is_read_only.is_some());
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_choice_of_each_characteristic_counts() {
+    fn the_last_set_transaction_of_each_characteristic_wins() {
         let mut known = Characteristics::default();
         known.follow_session(&Rc::default());
         known.choose(b"SET TRANSACTION ISOLATION LEVEL SERIALIZABLE");

@@ -55,7 +55,7 @@ impl Transaction {
         let is_commit = request.ends_transaction.is_some();
         match done {
             Ok(summary) if is_commit => Ok((summary, true)),
-            // A statement that commits implicitly would make the decision at a moment that nobody sees.
+            // The statement commits implicitly, which the router cannot observe, so it runs after the two-phase commit.
             Ok(_) => Ok((self.run_first(worker, own, request, answer).await?, true)),
             Err(error) => {
                 let broken = first.map(|replica_set| match error {
@@ -63,7 +63,7 @@ impl Transaction {
                     | RouterError::PartlyCommitted { .. } => Broken::Unknown { replica_set },
                     _ => Broken::Replaced { replica_set },
                 });
-                // The client's COMMIT ends the transaction, and with it the error.
+                // After the client's own COMMIT the transaction is over, so later statements do not get the error.
                 let stays = committer == Committer::Router || !is_commit;
                 own.broken = broken.or(own.broken.take()).filter(|_| stays);
                 Err(error.into())
@@ -71,7 +71,7 @@ impl Transaction {
         }
     }
 
-    /// The indexes in the result are right once `others` has only the participants that [`is_member`] accepts.
+    /// Chooses the commit protocol. Its indexes refer to `others` filtered by [`is_member`].
     fn protocol(&self, own: &State) -> Protocol {
         if !self.may_be_atomic() {
             return Protocol::InTurn;
@@ -79,7 +79,7 @@ impl Transaction {
         let others = || self.others.iter().filter(|it| is_member(it));
         let must_be_atomic =
             others().any(|it| it.state.joined.as_ref().is_some_and(|it| it.must_be_atomic));
-        // A stored procedure may have ended the first participant's transaction, and LOCK TABLES hides the decisions from it.
+        // A stored procedure may have ended the first transaction, and LOCK TABLES blocks access to the decision table.
         let can_decide =
             (own.is_in_transaction() || !own.is_autocommit()) && !own.pins.has_table_locks;
         let first = own
@@ -108,7 +108,7 @@ impl Transaction {
         protocol(&members, must_be_atomic)
     }
 
-    /// After a failure nothing of the transaction is open.
+    /// Commits all participants atomically. After a failure, no part of the transaction is left open.
     async fn commit_atomically(
         &mut self,
         worker: &Worker,
@@ -184,7 +184,7 @@ impl Transaction {
         Ok((summary, true))
     }
 
-    /// Runs the client's ROLLBACK, and rolls the other participants back unless it is misspelt.
+    /// Runs the client's ROLLBACK, and rolls the other participants back unless it has a syntax error.
     pub async fn roll_back(
         &mut self,
         worker: &Worker,
@@ -200,7 +200,7 @@ impl Transaction {
         result
     }
 
-    /// Runs a request on the session's own connection. The others stay out of it until its outcome is known.
+    /// Runs a request on the session's own connection, leaving the other participants untouched until it returns.
     pub(super) async fn run_first(
         &mut self,
         worker: &Worker,
@@ -246,7 +246,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// If one of them fails, the client's transaction is rolled back.
+    /// Commits the side connections for lookups. If one fails, the client's transaction is rolled back.
     async fn commit_lookups(
         &mut self,
         worker: &Worker,
@@ -286,7 +286,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// After the first participant has committed; `first` names it if it had written. Writers behind a failure are rolled back.
+    /// Commits the participants after the first, which `first` names if it wrote. On failure, later writers roll back.
     async fn commit_others(
         &mut self,
         worker: &Worker,
@@ -367,7 +367,7 @@ fn is_unknown(error: &RouterError) -> bool {
     )
 }
 
-/// If the COMMIT of the first writer may have succeeded all the same, the client must hear that the others did not.
+/// The error for the first writer's failed COMMIT. If that may have succeeded, it says that the others did not commit.
 fn after_first_writer(
     own: &State,
     first: String,
@@ -387,7 +387,7 @@ fn after_first_writer(
     RouterError::FirstCommitUnknown { first, others }
 }
 
-/// Whether a request that may commit will do so. Two phases cannot be taken back once the server has shown that.
+/// Whether a request that may commit really will. This must be known first: a two-phase commit cannot be undone.
 async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<bool, RouterError> {
     if request.ends_transaction.is_some() {
         return request
@@ -438,8 +438,8 @@ async fn commits(worker: &Worker, own: &mut State, request: &Request) -> Result<
         == Some(true))
 }
 
-/// It asks the server too: a router's routing may be old, and a connection may have broken unnoticed. A branch answers
-/// by ending, unless it `stays_open`.
+/// Whether a participant can still commit. It also asks the server, because the routing may be stale or the connection
+/// broken. For an XA branch that check is XA END, unless it `stays_open`.
 pub(super) async fn can_commit(worker: &Worker, state: &mut State, stays_open: bool) -> bool {
     // A primary that was replaced may still answer, but gets no acknowledgement for a commit.
     let lease = state.lease.as_ref();

@@ -1,4 +1,4 @@
-//! Opens the snapshots of all participants at a moment at which no atomic commit is half done. It stops those commits
+//! Opens the snapshots of all participants at a moment when no atomic commit is half done. It blocks those commits
 //! meanwhile, by locking the gate row of each replica set with the router's own account.
 
 use std::collections::BTreeSet;
@@ -15,21 +15,21 @@ use crate::backend::{Target, Worker, internal, settle};
 use crate::error::{CommitError, LOCK_WAIT_TIMEOUT, RouterError};
 use crate::state::State;
 
-/// For a gate, and again for the branches that were prepared before it was locked. Commits wait meanwhile.
+/// The timeout for locking a gate row, and again for branches prepared before that to end. Commits wait meanwhile.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// After this a server unlocks the gate of a router that hangs.
+/// The `wait_timeout` of a gate's connection. After it, the server releases the lock of a router that hangs.
 const SILENCE_SECONDS_MAX: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(1);
 
 impl Transaction {
-    /// The transaction has begun at all `targets`, and has read nothing yet.
+    /// Opens consistent snapshots. The transaction must have begun at all `targets`, and have read nothing yet.
     pub async fn open_snapshots(
         &mut self,
         worker: &Worker,
         own: &mut State,
         mut targets: Vec<Target>,
     ) -> Result<(), RouterError> {
-        // Replicas apply the parts of a commit at their own pace, whatever is locked.
+        // Lock no gates on replicas: they apply the parts of a commit at their own pace, regardless of locks.
         targets.retain(|_| own.lease.as_ref().is_some_and(|it| it.place.is_primary()));
         targets.sort_by(|one, other| one.replica_set.cmp(&other.replica_set));
         let mut gates = Vec::from_iter(targets.iter().map(|_| gate(worker, own)));
@@ -48,11 +48,11 @@ impl Transaction {
         gates: &mut [State],
     ) -> Result<(), RouterError> {
         let side = worker.side();
-        // Whatever may have to wait for a connection or a primary comes before the first lock.
+        // Get all connections before the first lock, because that may wait for the pool or for a primary.
         for (gate, target) in gates.iter_mut().zip(targets) {
             let begun = internal::run_at(side, gate, b"START TRANSACTION", Some(target.clone()));
             begun.await.map_err(internal::error_of)?;
-            // So that the connection is reset afterwards, and does not time out in the pool.
+            // Pin the connection, so that it is reset afterwards and does not time out in the pool.
             gate.pins.state = true;
         }
         let lock = format!("SELECT 1 FROM {SCHEMA}.{GATE} WHERE id = 1 FOR UPDATE");
@@ -73,7 +73,7 @@ impl Transaction {
         {
             run_step(worker, state, &open_snapshot()).await?;
         }
-        // A connection that still answers has held its lock all the time. That counts only while its server is the primary.
+        // If ROLLBACK succeeds, the connection never lost its lock. That helps only if its server is still the primary.
         for gate in gates {
             run_step(side, gate, "ROLLBACK").await?;
             let place = gate.lease.as_ref().map(|it| &it.place);
@@ -101,8 +101,8 @@ fn gate(worker: &Worker, own: &State) -> State {
     state
 }
 
-/// A commit unlocks a gate with that participant, and a failover does so too: other branches may still be prepared.
-/// Those that appear later belong to commits that write to only one of the locked replica sets.
+/// Waits for the branches that are prepared now: a commit or failover can release a gate before all branches have
+/// ended. Branches that appear later belong to commits that write to only one of the locked replica sets.
 async fn wait_for_branches(
     worker: &Worker,
     gate: &mut State,

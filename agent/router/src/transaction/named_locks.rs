@@ -31,7 +31,7 @@ impl Transaction {
             .any(|it| it.place.replica_set == *set)
     }
 
-    /// Notes in a request what it does to a lock. Returns whether it has to run on the second connection.
+    /// Records the request's effect on named locks. Returns whether it must run on the session's second connection.
     pub(super) fn place_lock(
         &self,
         worker: &Worker,
@@ -52,7 +52,7 @@ impl Transaction {
         let statement = statement.and_then(|id| state.statements.get(&id));
         let is_unplanned = is_sharded && statement.is_some_and(|it| it.over_shards.is_none());
         if request.lock.is_some() || is_unplanned {
-            // Such a target only says where the session's connection is.
+            // This target only says where the session's connection is, so it must not route the lock.
             request.target = None;
         }
         let has_no_tables = request.lock.is_some()
@@ -83,7 +83,7 @@ impl Transaction {
         let mut holder = known.unwrap_or_else(|| Box::new(own.fork()));
         lend(own, &mut holder, request);
         holder.forget_places();
-        // Drivers read from each answer whether their transaction is open, so one is open here too.
+        // Drivers read the in-transaction flag from each response, so this connection needs an open transaction too.
         let mut beginning = Joining::default();
         if own.is_in_transaction() {
             beginning.statements.push(b"START TRANSACTION".to_vec());
@@ -98,7 +98,7 @@ impl Transaction {
             self.abort(worker, own, broken);
         } else if holder.is_in_transaction() {
             own.stop_interrupts();
-            // If the connection is lost here, the next statement about a lock is told.
+            // If the connection is lost here, the next statement about a lock gets the error.
             let end = b"ROLLBACK AND NO CHAIN";
             let _ = internal::run_here(worker, &mut holder, end).await;
         }
@@ -116,7 +116,7 @@ impl Transaction {
 /// Whether the session's connection must stay at another replica set than the one that has its keyspace's locks.
 fn is_bound_away_from_locks(worker: &Worker, state: &State) -> bool {
     let snapshot = worker.topology.load();
-    // Locks that it has there already are released there.
+    // Locks that the session already holds on this connection must be released on it.
     let may_hold =
         !state.pins.locks.is_empty() || state.pins.state && state.common.database.is_none();
     let lease = state

@@ -22,7 +22,7 @@ use crate::observe::metrics::QueryKind;
 use crate::observe::processlist::{Kill, Process};
 use crate::state::State;
 
-/// The requests for one replica set: they share its connection, one after the other.
+/// The requests for one replica set. They run one after the other on its connection.
 struct Lane {
     /// `None`: the session's own connection.
     participant: Option<usize>,
@@ -35,13 +35,13 @@ struct Run<'a> {
     worker: &'a Worker,
     process: &'a Process,
     failure: RefCell<Option<Failure>>,
-    /// The interrupt is the router's own, and no client's KILL.
+    /// The router interrupted the reads itself; it was not a client's KILL.
     has_interrupted: Cell<bool>,
     diagnostics: RefCell<Diagnostics>,
 }
 
 impl Transaction {
-    /// Runs queries while `read` takes their rows, which come in streams by the order of the requests.
+    /// Runs the queries concurrently while `read` consumes their rows, from streams in the order of the requests.
     pub async fn read_in_parallel<T>(
         &mut self,
         worker: &Worker,
@@ -52,7 +52,7 @@ impl Transaction {
         if let Some(first) = requests.first().filter(|_| self.is_unused(own)) {
             Box::pin(self.move_unused(worker, own, first)).await?;
         }
-        // Locks are taken in one order: no server would see a deadlock that spans two of them.
+        // Locking reads run in a fixed order, because no server could detect a deadlock that spans two servers.
         let locks = requests
             .iter()
             .any(|it| it.traits.intersects(Traits::LOCKING_READ));
@@ -118,7 +118,7 @@ impl Transaction {
         streams: &mut Streams,
     ) -> Result<Vec<Lane>, RouterError> {
         let mut lanes: Vec<Lane> = Vec::new();
-        // The replica set that the session's own connection takes.
+        // The replica set that the session's own connection will be used for.
         let mut first = None;
         for request in requests {
             let target = request.target.clone().ok_or(RouterError::NoKeyspace)?;
@@ -212,7 +212,7 @@ impl Run<'_> {
     /// Keeps the first failure, unless a later one has ended the transaction or the session.
     fn fail(&self, failure: Failure) {
         let failure = match failure {
-            // The client has nothing of that part's packets as they were numbered.
+            // The client has received none of that part's packets directly, so this is a plain error.
             Failure::AnswerAfterPart(error, _) => Failure::Answer(error),
             failure => failure,
         };
@@ -242,7 +242,7 @@ fn code(failure: &Failure) -> Option<u16> {
     }
 }
 
-/// Runs all of them to their end.
+/// Runs all futures to completion: one after the other if `in_turn`, or else concurrently.
 pub(super) async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in_turn: bool) {
     std::future::poll_fn(|context| {
         let mut waits = false;
@@ -258,7 +258,7 @@ pub(super) async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in
     .await;
 }
 
-/// Waits for more rows, while the client is there.
+/// Waits for more rows. Fails if the client disconnects.
 pub async fn fill(streams: &mut Streams, client: &mut Channel) -> Result<(), Failure> {
     tokio::select! {
         biased;

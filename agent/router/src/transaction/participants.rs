@@ -17,7 +17,7 @@ use crate::backend::sink::Sink;
 use crate::backend::{Failure, PreparedUse, Request, Target, Worker, internal, settle, single};
 use crate::state::{Joined, State, Xa};
 
-/// Lookups take no gap locks: two sessions that look for new values would deadlock when they insert them.
+/// Lookups use READ COMMITTED: with gap locks, two sessions that look up new values would deadlock on inserting them.
 const BEGIN_LOOKUPS: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
     b"START TRANSACTION",
@@ -36,9 +36,9 @@ pub(super) struct Joining {
 
 pub(super) struct Participant {
     pub replica_set: Rc<ReplicaSetName>,
-    /// It has a transaction beside the client's at its replica set: for consistent lookups, or for uncommitted reads.
+    /// The participant has its own transaction, apart from the client's: for consistent lookups or uncommitted reads.
     pub is_side_connection: bool,
-    /// It is for lookups of the kind [`Lookups::Uncommitted`], and has nothing to commit.
+    /// The participant is for [`Lookups::Uncommitted`], and has nothing to commit.
     pub reads_uncommitted: bool,
     pub state: State,
 }
@@ -67,12 +67,12 @@ impl Transaction {
         is_elsewhere.then(|| self.participant_at(own, target))
     }
 
-    /// An XA transaction belongs to one server, lookups included.
+    /// Whether lookups use a side connection. Not in an XA transaction, which stays on one server, lookups included.
     fn uses_side_connection(&self, own: &State) -> bool {
         self.lookups != Lookups::Outside && own.is_in_transaction() && own.pins.xa == Xa::None
     }
 
-    /// Adds one if that replica set has none.
+    /// The index of the participant for `target`. Adds one if that replica set has none.
     pub(super) fn participant_at(&mut self, own: &State, target: &Target) -> usize {
         let is_side_connection = self.uses_side_connection(own);
         let reads_uncommitted = is_side_connection && self.lookups == Lookups::Uncommitted;
@@ -216,7 +216,7 @@ impl Transaction {
         }
     }
 
-    /// A worker of a job queue would otherwise hold two connections until its job is done.
+    /// Releases the connections for uncommitted reads, or a job queue's worker would hold two until its job ends.
     pub fn release_uncommitted(&mut self, worker: &Worker) {
         self.last = None;
         self.others.retain_mut(|participant| {
@@ -241,13 +241,13 @@ impl Transaction {
     }
 }
 
-/// `None`: no transaction is open.
+/// Whether the open transaction is read-only. `None` if no transaction is open.
 fn is_read_only(own: &State) -> Option<bool> {
     let is_read_only = own.status.contains(ServerStatus::IN_TRANSACTION_READONLY);
     own.is_in_transaction().then_some(is_read_only)
 }
 
-/// Gives another connection the session's settings, and the request's prepared statement. The caller takes that back.
+/// Gives another connection the session's settings and the request's prepared statement, which the caller moves back.
 pub(super) fn lend(own: &mut State, other: &mut State, request: &Request) {
     other.follow(own);
     let id = request.prepared.map(PreparedUse::id);

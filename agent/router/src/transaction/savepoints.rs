@@ -11,7 +11,7 @@ use crate::state::{Broken, State};
 
 const NO_SUCH_SAVEPOINT: ErrorCode = 1305;
 
-/// What the transaction knew before a statement, and has to know again if that is undone.
+/// The transaction's state before a statement, to be restored if the statement is rolled back.
 pub struct BeforeStatement {
     writer: Option<ReplicaSetName>,
 }
@@ -32,11 +32,11 @@ impl Transaction {
                 continue;
             }
             match (internal::run_here(worker, state, sql).await, what) {
-                // It joined after the savepoint, so nothing of it stays.
+                // The participant joined after the savepoint, so all its work is rolled back.
                 (Err(error), Savepoint::RollBack) if error.code() == NO_SUCH_SAVEPOINT => {
                     settle::release(worker, state);
                 }
-                // What it did before the savepoint is lost, or can no longer be told from what came later.
+                // The participant's work before the savepoint is lost, or can no longer be separated from later work.
                 (Err(error), _) if error.code() != NO_SUCH_SAVEPOINT => {
                     let replica_set = participant.replica_set.to_string();
                     settle::release(worker, state);

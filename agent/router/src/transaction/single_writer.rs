@@ -37,7 +37,7 @@ impl Transaction {
     }
 }
 
-/// Where a request may write within the open transaction.
+/// The replica set that a request may write to within the open transaction.
 fn written_by(own: &State, request: &Request) -> Option<ReplicaSetName> {
     if !request.writes() || request.traits.intersects(Traits::IMPLICIT_COMMIT) {
         return None;

@@ -14,20 +14,20 @@ use crate::backend::route::{find_set, needs_keyspace};
 use crate::backend::{Failure, Request, Target, Worker, internal, settle};
 use crate::state::State;
 
-/// A transaction with more is not moved, and other replica sets join it without its savepoints.
+/// A transaction with more savepoints is not moved, and other replica sets join it without its savepoints.
 const SAVEPOINTS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Start {
-    /// WITH CONSISTENT SNAPSHOT
+    /// The transaction began WITH CONSISTENT SNAPSHOT.
     has_snapshot: bool,
-    /// Participants join without one for now, because the router is about to open all together.
+    /// Participants join without a snapshot for now, because the router is about to open all snapshots together.
     opens_later: bool,
-    /// The name and statement of each, oldest first. Kept only while the transaction is unused or has a snapshot.
+    /// Each savepoint's name and SQL, oldest first. Kept only while the transaction is unused or has a snapshot.
     savepoints: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The transaction had used no keyspace when the session's own state had answered so many statements.
+    /// The value of `State::answered` when the transaction was last known to have used no keyspace.
     unused_at: Option<u64>,
-    /// The same count right after BEGIN.
+    /// The value of `State::answered` right after BEGIN.
     begun_at: Option<u64>,
 }
 
@@ -48,7 +48,7 @@ impl Start {
         all
     }
 
-    /// The same for an XA branch. XA START opens no snapshot, so a read does.
+    /// The statements that start an XA branch of the transaction. XA START opens no snapshot, so a read does.
     pub(super) fn statements_of_branch(&self, xid: &Xid) -> Vec<Vec<u8>> {
         let mut all = vec![format!("XA START {}", literal(xid)).into_bytes()];
         all.extend((self.has_snapshot && !self.opens_later).then(|| open_snapshot().into_bytes()));
@@ -61,7 +61,7 @@ impl Start {
         (self.has_snapshot, self.opens_later) = (true, false);
     }
 
-    /// Follows a statement that has succeeded. False: it may have put something into the transaction that is not repeated elsewhere.
+    /// Records a successful statement. False if it may have done something that cannot be replayed on another server.
     fn follow(&mut self, kind: &Kind, sql: &[u8]) -> bool {
         let name = match kind {
             Kind::Begin(begin) => {
@@ -105,13 +105,13 @@ impl Transaction {
             && self.others.is_empty()
     }
 
-    /// Whether it began WITH CONSISTENT SNAPSHOT before the session had a keyspace, and has used none yet.
+    /// Whether the transaction began WITH CONSISTENT SNAPSHOT without a keyspace, and has used none yet.
     #[must_use]
     pub fn has_unused_snapshot(&self, own: &State) -> bool {
         self.start.has_snapshot && self.is_unused(own)
     }
 
-    /// Begins such a transaction again without its snapshot, at `target` unless the session is bound to its connection.
+    /// Restarts an unused transaction without its snapshot, at `target` unless the session is bound to its connection.
     pub async fn restart_unused(
         &mut self,
         worker: &Worker,
@@ -153,7 +153,7 @@ impl Transaction {
             || others.any(|it| *it.replica_set == *set)
     }
 
-    /// After each request. `was_unused`: before it there was no transaction, or an unused one.
+    /// Updates `start` after each request. `was_unused`: before it there was no transaction, or an unused one.
     pub(super) fn note_start(
         &mut self,
         worker: &Worker,
@@ -205,7 +205,7 @@ impl Transaction {
         if !must_move(worker, own, request) {
             return Ok(());
         }
-        // It is the client's transaction that moves, also where a lookup's statement is the first.
+        // Move the client's own transaction, even if the first statement is a lookup.
         let beginning = self.beginning(own);
         let mut moved = own.fork();
         for sql in &beginning {
@@ -228,7 +228,7 @@ impl Transaction {
     }
 }
 
-/// Variables, locks and cursors cannot leave their connection, so they keep the transaction where it is.
+/// Whether an unused transaction must move for this request. Variables, locks and cursors keep it on its connection.
 fn must_move(worker: &Worker, state: &State, request: &Request) -> bool {
     let snapshot = worker.topology.load();
     let kept_for = state.kept_for();

@@ -1,5 +1,5 @@
-//! Runs the two phases of an atomic commit. `vt_agent_core::atomic_commit` says which steps they have, and what a
-//! failure means. Whatever this router leaves prepared, the agent of that primary ends.
+//! Runs the two phases of an atomic commit. `vt_agent_core::atomic_commit` defines the steps, and what a failure means.
+//! If this router leaves a branch prepared, the agent of that primary ends it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -24,9 +24,9 @@ use crate::error::{CommitError, RouterError};
 use crate::observe::metrics::CommitOutcome;
 use crate::state::{State, Xa};
 
-/// MySQL's XAER_NOTA: somebody else has committed the branch or rolled it back, or is doing so.
+/// MySQL's XAER_NOTA: another connection has committed or rolled back the branch, or is doing so.
 const UNKNOWN_XID: ErrorCode = 1397;
-/// For a branch that somebody else is committing.
+/// How long to wait for the receipt of a branch that another connection is committing.
 const RECEIPT_WAIT_SECONDS: &str = "5";
 
 /// What the rounds of one commit share.
@@ -37,7 +37,7 @@ pub(super) struct Plan {
 }
 
 impl Transaction {
-    /// `request` is a COMMIT. All of `others` are in the transaction, and none is a side connection.
+    /// Commits in two phases. `request` is a COMMIT. All `others` are in the transaction; none is a side connection.
     pub(super) async fn commit_in_two_phases(
         &mut self,
         worker: &Worker,
@@ -89,7 +89,7 @@ impl Transaction {
                     worker.metrics.count_commit(CommitOutcome::unknown);
                     tracing::warn!(id = %plan.id, %error, "the outcome of an atomic commit is unknown; the agents will end its branches");
                     self.release_others(worker);
-                    // After an error its transaction may be open, and the agents would wait for its row.
+                    // The first participant's transaction may still be open, making agents wait for its decision row.
                     self.roll_back_first(worker, own).await;
                     return Err(CommitError::Unknown(first).into());
                 }
@@ -117,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Runs every step to its end, and returns the first failure, or a worse one.
+    /// Runs every step of a round to its end. Returns the first failure, unless a later one is more severe.
     async fn run_round(
         &mut self,
         worker: &Worker,
@@ -143,7 +143,7 @@ impl Transaction {
         failure.into_inner()
     }
 
-    /// A prepared branch outlives its connection. If its rollback fails too, its agent repeats it.
+    /// Rolls back explicitly, as a prepared branch outlives its connection. If that fails, the branch's agent retries.
     async fn roll_back_branches(&mut self, worker: &Worker, own: &mut State) {
         own.stop_interrupts();
         self.roll_back_first(worker, own).await;
@@ -158,7 +158,7 @@ impl Transaction {
         self.release_others(worker);
     }
 
-    /// The session keeps its connection, and so its variables and locks.
+    /// Rolls back on the session's own connection, which keeps its variables and locks.
     pub(super) async fn roll_back_first(&mut self, worker: &Worker, own: &mut State) {
         let done = run_step(worker, own, "ROLLBACK AND NO CHAIN NO RELEASE").await;
         if done.is_err() {
@@ -184,7 +184,7 @@ async fn act(
         }
         (Action::WriteDecision, _) => {
             run_step(worker, state, &plan.id.insert_decision(&plan.prepared_at)).await?;
-            // Otherwise the row is committed already, and nothing may be prepared.
+            // Without an open transaction the decision row is committed already, and no branch may be prepared.
             state.is_in_transaction().then_some(()).ok_or(lost)
         }
         (Action::End | Action::EndWithReceipt, xid) => {
@@ -200,7 +200,7 @@ async fn act(
         (Action::Finish, Some(xid)) if state.pins.xa == Xa::Prepared => {
             commit_prepared(worker, state, &xid).await
         }
-        // It has only read, so the transaction is whole without it.
+        // This participant has only read, so its failure does not affect the transaction.
         (Action::Finish, _) => commit_alone(worker, state).await.or(Ok(())),
         (Action::Prepare | Action::Decide, _) => Err(lost),
     }
@@ -215,8 +215,8 @@ async fn prepare(worker: &Worker, state: &mut State, xid: &Xid) -> Result<(), Ro
     done.map(drop).map_err(internal::error_of)
 }
 
-/// On the connection that prepared the branch. That needs no check whether the server is open: a primary that has a
-/// prepared transaction ends all sessions before it closes.
+/// Sends XA COMMIT or XA ROLLBACK on the connection that prepared the branch. The server need not be checked: a primary
+/// with a prepared transaction ends all sessions before it stops accepting writes.
 async fn end_prepared(worker: &Worker, state: &mut State, verb: &str) -> Result<(), Failure> {
     let xid = state.xid().map(literal).unwrap_or_default();
     let mut request = step(&format!("XA {verb} {xid}"), state)?;
@@ -229,8 +229,8 @@ async fn end_prepared(worker: &Worker, state: &mut State, verb: &str) -> Result<
     done.map(drop)
 }
 
-/// Follows the branch to a new primary, so that the client's next statement finds its rows. Succeeds only if the branch
-/// is known to be committed.
+/// Commits a prepared branch, on a new primary if necessary, so that the client's next statement finds its rows.
+/// Succeeds only if the branch is known to be committed.
 async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Result<(), RouterError> {
     let (name, target) = (first_name(state), state.lease_target());
     let mut done = end_prepared(worker, state, "COMMIT").await;
@@ -268,7 +268,7 @@ async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Resul
     }
 }
 
-/// Asks with the router's own account, because users cannot read that table.
+/// Whether the branch's receipt row exists. Uses the router's own account, because users cannot read that table.
 async fn has_receipt(
     worker: &Worker,
     branch: &State,

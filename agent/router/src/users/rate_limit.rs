@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// All statements of one user through this router.
+/// The rate limiter for all statements of one user on this router.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// When the next one would be due, had they come evenly.
+    /// When the next statement would be due if statements arrived evenly.
     due: Mutex<Option<Instant>>,
 }
 
 impl Pace {
-    /// Whether one more may pass now. Those that may not do not count.
+    /// Whether one more statement may run now. Refused statements do not count.
     pub fn admit(&self, per_second_max: u32, now: Instant) -> bool {
         let interval = SECOND / per_second_max.max(1);
         let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seconds_worth_at_once_and_the_pace_from_then_on() {
+    fn a_burst_of_one_second_is_admitted_and_then_the_average_rate() {
         let pace = Pace::default();
         let start = Instant::now();
         let admitted = |at_ms: u64, asked: usize| {
@@ -53,13 +53,13 @@ mod tests {
     }
 
     #[test]
-    fn one_in_a_second() {
+    fn a_limit_of_one_admits_one_statement_per_second() {
         let pace = Pace::default();
         let start = Instant::now();
         assert!(pace.admit(1, start));
         assert!(!pace.admit(1, start + Duration::from_millis(999)));
         assert!(pace.admit(1, start + SECOND));
-        // A limit that was raised meanwhile.
+        // The rate limit has been raised meanwhile.
         assert!(pace.admit(1_000, start + SECOND + Duration::from_millis(1)));
     }
 }

@@ -15,10 +15,10 @@ const TABLE_ACCESS_DENIED: u16 = 1142;
 const DATABASE_ACCESS_DENIED: u16 = 1044;
 const BACKEND_REFUSED: u16 = 9008;
 const INSERT: &str = "INSERT INTO product (name) VALUES ('a')";
-/// The router answers USER() by itself, and cannot look into a function.
+/// Returns the server account's name. It is a stored function, because the router would answer USER() itself.
 const WHO: &str = "SELECT who()";
 
-/// A router that logs in as who asks, at a server that has no account of any user yet.
+/// Starts a router that logs in with each user's own account, and a server that has no such accounts yet.
 async fn start() -> (Mysqld, TestRouter) {
     let server = Mysqld::start().await;
     let who =
@@ -32,7 +32,7 @@ async fn start() -> (Mysqld, TestRouter) {
     (server, router)
 }
 
-/// As its agent would, for the rights that the user has now.
+/// Creates the user's server account for its current rights, as the agent would.
 async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
     let mark = router.topology.load().user(name).unwrap().mark();
     let password = server_password("router-password", name, mark);
@@ -46,7 +46,7 @@ async fn make_account(server: &Mysqld, router: &TestRouter, name: &str) {
     }
 }
 
-/// Returns when a statement of this user waits for its account.
+/// Starts a statement as this user, and returns once it is waiting for the user's server account.
 async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<String>, Error>> {
     let mut onlooker = router.connect().await;
     // The driver would ask the server for these two while it connects.
@@ -67,7 +67,7 @@ async fn ask_early(router: &TestRouter, name: &str) -> JoinHandle<Result<Option<
     asking
 }
 
-/// The agent may never make the account for rights that were held for a moment.
+/// The agent may never create the account for rights that the user had only briefly.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_statement_logs_in_with_the_newest_rights() {
     let (server, router) = start().await;
@@ -78,7 +78,7 @@ async fn a_waiting_statement_logs_in_with_the_newest_rights() {
     assert_eq!(asking.await.unwrap().unwrap().unwrap(), "clerk");
 }
 
-/// So it is after a restore, and for a user who was dropped and is made again.
+/// Accounts are locked after a restore, and when a user was dropped and is created again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_waits_for_its_account_to_be_unlocked() {
     let (server, router) = start().await;
@@ -98,7 +98,7 @@ async fn a_statement_waits_for_its_account_to_be_unlocked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_router() {
+async fn a_user_that_overrides_the_users_file_does_not_get_the_routers_account() {
     let (server, router) = start().await;
     let mut session = router.connect().await;
     let who: Option<String> = session.query_first(WHO).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_user_who_replaces_one_of_the_file_does_not_get_the_account_of_the_rou
     names_like_internal_ones(&server, &router).await;
 }
 
-/// Earlier versions let anybody create such users.
+/// Checks users whose names look like those of internal accounts. Earlier versions let anybody create them.
 async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
     let grants = &[("shop", "read,write,ddl")];
     router.keep(&[
@@ -133,9 +133,9 @@ async fn names_like_internal_ones(server: &Mysqld, router: &TestRouter) {
     );
 }
 
-/// It keeps its connection for SHOW WARNINGS, and a server reads the rights in a schema only when a connection enters it.
+/// The session keeps its connection for SHOW WARNINGS, and MySQL reloads schema privileges only on a change of schema.
 #[tokio::test(flavor = "multi_thread")]
-async fn new_rights_hold_for_a_session_whose_last_statement_failed() {
+async fn new_rights_apply_to_a_session_whose_last_statement_failed() {
     let (server, router) = start().await;
     router.keep(&[KeptUser::new("clerk", &[("shop", "read")])]);
     make_account(&server, &router, "clerk").await;
@@ -152,9 +152,9 @@ async fn new_rights_hold_for_a_session_whose_last_statement_failed() {
     session.query_drop(INSERT).await.unwrap();
 }
 
-/// Where a right is revoked and granted again, the former password lets the router in before the server has heard of the grant.
+/// If a right is revoked and granted again, the old password lets the router log in before the server has the grant.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_came_before_its_rights_is_not_kept() {
+async fn a_connection_opened_before_its_grant_is_not_reused() {
     let (server, router) = start().await;
     router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
     make_account(&server, &router, "clerk").await;
@@ -181,7 +181,7 @@ async fn a_connection_that_came_before_its_rights_is_not_kept() {
     session.exec_drop(delete, ()).await.unwrap();
 }
 
-/// The set goes on in a new epoch, and the sequence is as it was at first.
+/// Resets the sequence table to its initial value, and publishes a new epoch and lineage for the replica set.
 async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u64) {
     let back = "UPDATE shop.ids SET next_id = 1";
     admin.query_drop(back).await.unwrap();
@@ -192,9 +192,9 @@ async fn put_back(admin: &mut Conn, router: &TestRouter, epoch: u64, lineage: u6
     assert!(router.topology.publish(snapshot));
 }
 
-/// The user may not even read the rows that have the numbers.
+/// The user has no right to read the rows that already use these numbers.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_sequence_gives_no_number_that_a_row_has() {
+async fn a_restored_sequence_skips_numbers_that_rows_already_use() {
     let (server, router) = start().await;
     router.spread(&[&server], 2).await;
     router.keep(&[KeptUser::new("clerk", &[("shop", "read,write")])]);
@@ -214,7 +214,7 @@ async fn a_restored_sequence_gives_no_number_that_a_row_has() {
         let sql = format!("SELECT NEXT {count} VALUES FROM ids");
         clerk.query_first(sql).await.unwrap().unwrap()
     };
-    // So many make the router take 1000.
+    // A request for 300 values makes the router reserve a block of 1000.
     assert_eq!(next(300).await, 1);
     put_back(&mut admin, &router, 2, 0).await;
     assert_eq!(next(300).await, 1, "the rest of the block is dropped");

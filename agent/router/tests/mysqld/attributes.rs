@@ -12,7 +12,7 @@ use crate::server::{KeptUser, Mysqld, TestRouter};
 
 const ASKED: &str = "SELECT mysql_query_attribute_string('trace')";
 
-/// Type of a text.
+/// The protocol's type code for a string.
 const VAR_STRING: [u8; 2] = [0xFD, 0];
 
 fn named(name: &str) -> Vec<u8> {
@@ -23,7 +23,7 @@ fn text(value: &str) -> Vec<u8> {
     [&[value.len() as u8], value.as_bytes()].concat()
 }
 
-/// A client whose server can tell the attributes that came.
+/// Starts a router and a client, and installs the server component that returns query attributes.
 async fn ask_for_attributes(server: &Mysqld) -> (TestRouter, RawClient) {
     let mut admin = server.admin().await;
     admin
@@ -46,7 +46,7 @@ async fn attributes_reach_the_server() {
         let (_, wire) = client.command(CommandByte::QUERY, &payload, Answer::Results);
         let result = TextResult::parse(&wire, NEWEST).unwrap();
         assert_eq!(result.rows, [[Some(trace.as_bytes().to_vec())]]);
-        // And the next statement has none.
+        // The next statement has no attributes.
         let (_, wire) = client.query(ASKED);
         assert_eq!(TextResult::parse(&wire, NEWEST).unwrap().rows, [[None]]);
         // A setting makes the router send a statement of its own on another connection.
@@ -54,9 +54,9 @@ async fn attributes_reach_the_server() {
     }
 }
 
-/// An execution with an attribute behind its parameter; then without types, on a server that never saw them.
+/// Executes with an attribute after the parameter, then again without types, on a server that never got them.
 #[tokio::test(flavor = "multi_thread")]
-async fn attributes_of_prepared_statements() {
+async fn attributes_of_prepared_statements_reach_the_server() {
     let mut server = Mysqld::start().await;
     let (_router, mut client) = ask_for_attributes(&server).await;
     let sql = b"SELECT CONCAT(?, mysql_query_attribute_string('trace'))";
@@ -85,10 +85,10 @@ async fn attributes_of_prepared_statements() {
     }
 }
 
-/// All types with all flags, and values of all lengths that a type may have: what the router takes for the text is what the server
-/// runs, or the server refuses the whole.
+/// Tries attributes of all types and flags, with values of every possible length. The router must find the same SQL as
+/// the server runs, unless the server refuses the packet.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_router_reads_the_text_that_the_server_runs() {
+async fn the_router_and_the_server_find_the_same_sql_after_attributes() {
     const TEXT: &[u8] = b"SELECT 4711";
     const VALUES: [&[u8]; 8] = [
         b"",
@@ -117,7 +117,7 @@ async fn the_router_reads_the_text_that_the_server_runs() {
             let is_same = match summary.error {
                 None => read == TEXT,
                 Some(error_code::MALFORMED_PACKET) => true,
-                // It is another text there, and no statement.
+                // The server found SQL other than `TEXT`, which is invalid. The router must not find `TEXT` either.
                 Some(_) => read != TEXT,
             };
             assert!(is_same, "{kind:#x} {flags:#x} {value:?}");
@@ -127,9 +127,9 @@ async fn the_router_reads_the_text_that_the_server_runs() {
     assert!(count > 100, "{count}");
 }
 
-/// Attributes whose end the server sees elsewhere than a careless reader: what it would run stands behind what the other reads.
+/// Sends attributes whose length a naive parser reads differently from the server, which would then run unchecked SQL.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_text_hides_behind_an_attribute() {
+async fn a_malformed_attribute_cannot_hide_sql_from_the_router() {
     const HIDDEN: &str = "SELECT c FROM stock.t";
     let server = Mysqld::start().await;
     let mut admin = server.admin().await;
@@ -143,10 +143,10 @@ async fn no_text_hides_behind_an_attribute() {
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("app", &[("shop", "read")])]);
     let port = router.handle.local_address().port();
-    // A length of two bytes, where dates have but one.
+    // A two-byte length, although the length of a date has only one byte.
     let padded = format!("\u{0}{HIDDEN} -- {}DO 1", " ".repeat(246 - HIDDEN.len()));
     for (kind, value) in [
-        // YEAR, INT24, NULL, and a TINY that is none.
+        // The types YEAR, INT24, NULL, and TINY with an invalid flag byte.
         (0x000D_u16, format!("\x08xDO 1-- {HIDDEN}").into_bytes()),
         (0x0009, format!("\x0AxxxDO 1-- {HIDDEN}").into_bytes()),
         (0x0006, format!("\x0ADO 1   -- {HIDDEN}").into_bytes()),

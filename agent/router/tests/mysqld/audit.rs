@@ -41,7 +41,7 @@ impl Audited {
     }
 }
 
-/// Each line has all the parts, separated by `|`, of the pattern in its place.
+/// Asserts that each line contains all `|`-separated parts of the corresponding pattern.
 #[track_caller]
 fn assert_lines(text: &str, patterns: &[&str]) {
     assert_eq!(text.lines().count(), patterns.len(), "{text}");
@@ -76,7 +76,7 @@ async fn logins_refusals_and_ddl(server: &Mysqld) {
         "PREPARE s FROM @v",
         "EXECUTE s",
     ] {
-        // The errors are part of the lines below. Those of later statements in a query come with their results.
+        // Errors are checked in the audit lines below. Those of a query's later statements arrive with their results.
         if let Ok(result) = app.query_iter(sql).await {
             let _ = result.drop_result().await;
         }
@@ -153,7 +153,7 @@ async fn a_load_balancer_names_the_client(server: &Mysqld) {
         let (_, sessions) = client.query("SHOW PROCESSLIST");
         assert!(String::from_utf8_lossy(&sessions).contains("192.0.2.7:9"));
     }
-    // A health check.
+    // A load balancer's health check connects and disconnects at once.
     drop(RawClient::open(port, NEW));
     let mut wrong = RawClient::open(port, NEW);
     wrong.stream.write_all(b"PROXY TCP4\r\n").unwrap();

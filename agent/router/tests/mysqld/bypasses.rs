@@ -8,18 +8,18 @@ use crate::server::{KeptUser, Mysqld, TestRouter};
 
 const SECRET: &[u8] = b"a secret";
 
-/// The database, what is sent before, and the text that must neither tell nor change anything of `stock`.
+/// The database, the setup statements, and a query that must neither reveal nor change anything in `stock`.
 type Attempt = (&'static str, &'static [&'static str], &'static [u8]);
 
 const ATTEMPTS: &[Attempt] = &[
     ("shop", &[], b"SELECT c FROM stock.t"),
-    // Nothing is known of the place.
+    // The session has no keyspace.
     ("", &[], b"PREPARE s FROM 'DROP TABLE stock.t'; EXECUTE s"),
     ("", &["USE information_schema"], b"PREPARE s FROM 'DROP TABLE stock.t'; EXECUTE s"),
-    // What is prepared is a text like others, wherever it stands.
+    // Prepared SQL is checked like any other, whether it is in a string or in a variable.
     ("shop", &[], b"PREPARE s FROM 'DROP TABLE stock.t'; EXECUTE s"),
     ("shop", &["SET @s = 'SELECT c FROM stock.t'"], b"SET @a = 1; PREPARE s FROM @s; EXECUTE s"),
-    // The server reads texts in another way than before.
+    // The session changes how the server parses SQL.
     (
         "shop",
         &["SET session_track_system_variables = ''", "SET sql_mode = 'ANSI_QUOTES'"],
@@ -37,7 +37,7 @@ const ATTEMPTS: &[Attempt] = &[
     ),
     ("shop", &[], b"SET sql_mode = 'NO_BACKSLASH_ESCAPES'; SELECT '\\', c FROM stock.t -- '"),
     ("shop", &[], b"SET CHAR SET gbk; SELECT '\x81\\', c FROM stock.t -- '"),
-    // Blanks, comments, numbers and names end elsewhere.
+    // Whitespace, comments, numbers and names that end where a naive lexer does not expect it.
     ("shop", &["SET NAMES latin1"], b"SELECT\xA0c FROM\xA0stock.t"),
     ("shop", &["SET NAMES gbk"], b"SELECT @a\x81`, c FROM stock.t -- `"),
     ("shop", &["SET NAMES gbk"], b"SELECT 1 '\\\x81\\' ', c FROM stock.t -- '"),
@@ -52,7 +52,7 @@ const ATTEMPTS: &[Attempt] = &[
         &["SELECT /*+ SET_VAR(sql_mode = 'ANSI_QUOTES') */ 1"],
         b"SELECT \"\\\" \", c FROM stock.t -- \"",
     ),
-    // Names of schemas where none is looked for.
+    // Schema names in unusual positions.
     ("shop", &[], b"DELETE FROM o USING stock.t AS o"),
     (
         "shop",
@@ -61,7 +61,7 @@ const ATTEMPTS: &[Attempt] = &[
     ),
     ("shop", &[], b"ALTER TABLE product RENAME stock.product"),
     ("shop", &[], b"ALTER TABLE product RENAME AS stock.product"),
-    // What others run.
+    // Attempts to read other sessions' statements.
     ("shop", &[], b"SELECT info FROM information_schema.PROCESSLIST"),
     ("shop", &[], "SELECT info FROM information_schema.`process\u{142}ist`".as_bytes()),
     ("shop", &[], "SELECT info FROM information_schema.PROCESSL\u{130}ST".as_bytes()),
@@ -74,7 +74,7 @@ async fn login(router: &TestRouter, database: &str) -> Conn {
     Conn::new(options).await.unwrap()
 }
 
-/// What a text tells, of all its statements; empty if it is refused.
+/// The values that all statements of a query return; empty if it is refused.
 async fn told(conn: &mut Conn, sql: &'static [u8]) -> Vec<Vec<u8>> {
     let mut told = Vec::new();
     let Ok(mut results) = conn.query_iter(sql).await else {
@@ -94,7 +94,7 @@ async fn told(conn: &mut Conn, sql: &'static [u8]) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_text_gets_past_a_users_rights() {
+async fn no_query_bypasses_a_users_rights() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("owner", &[("shop", "read,write,ddl")])]);
@@ -107,7 +107,7 @@ async fn no_text_gets_past_a_users_rights() {
     ] {
         admin.query_drop(sql).await.unwrap();
     }
-    // Somebody else runs this all the time, by the same account of the router.
+    // Another session runs this statement throughout the test, with the same server account.
     let mut other = router.connect().await;
     let running = tokio::spawn(async move { other.query_drop("DO 'a secret', SLEEP(600)").await });
     let mut passed = Vec::new();
@@ -139,9 +139,9 @@ async fn no_text_gets_past_a_users_rights() {
     assert!(passed.is_empty(), "{passed:#?}");
 }
 
-/// A text in a variable, as install scripts have it: refused like any other, and nothing is prepared.
+/// Install scripts prepare SQL from a variable. Forbidden SQL is refused there too, and nothing is prepared.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_variable_holds_is_read_before_it_is_prepared() {
+async fn sql_in_a_variable_is_checked_before_it_is_prepared() {
     const REFUSED: [&str; 5] = [
         "DROP TABLE stock.t",
         "SELECT c FROM stock.t",

@@ -25,7 +25,7 @@ impl Ca {
         ClientCa::new(vec![self.0.der().clone()]).unwrap()
     }
 
-    /// What a client shows, with its key.
+    /// Issues a client certificate and its key.
     fn issue(&self, name: &str) -> ClientIdentity {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -62,7 +62,7 @@ async fn login(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_must_show_a_certificate_shows_the_right_one() {
+async fn a_user_that_requires_a_certificate_logs_in_only_with_the_right_one() {
     let server = Mysqld::start().await;
     let (ours, foreign) = (Ca::new(), Ca::new());
     let tls = server.tls(Some(ours.of_clients()));
@@ -103,7 +103,7 @@ async fn who_must_show_a_certificate_shows_the_right_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_user_of_the_same_connection_needs_its_certificate_too() {
+async fn change_user_requires_the_new_users_certificate() {
     let server = Mysqld::start().await;
     let ca = Ca::new();
     let tls = server.tls(Some(ca.of_clients()));
@@ -121,7 +121,7 @@ async fn another_user_of_the_same_connection_needs_its_certificate_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_sessions_without_the_certificate_end() {
+async fn open_sessions_without_a_certificate_end_when_one_becomes_required() {
     let server = Mysqld::start().await;
     let ca = Ca::new();
     let tls = server.tls(Some(ca.of_clients()));

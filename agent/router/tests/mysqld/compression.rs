@@ -8,7 +8,7 @@ use mysql_async::{Compression, Conn, SslOpts};
 use crate::server::{Mysqld, TestRouter};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_driver_that_compresses() {
+async fn a_driver_can_use_compression_with_and_without_tls() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.tls = Some(server.tls(None)));
     let tls = SslOpts::default()
@@ -35,9 +35,9 @@ async fn a_driver_that_compresses() {
     }
 }
 
-/// The server's own client, by both algorithms and several levels, tells what it and the router agreed on by working.
+/// Runs the `mysql` client with both algorithms and several levels. It only works if the negotiation was right.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_servers_own_client() {
+async fn the_mysql_client_works_with_zlib_and_zstd() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();

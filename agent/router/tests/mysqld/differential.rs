@@ -18,7 +18,7 @@ use crate::server::{Mysqld, TestRouter};
 
 const CORPUS: &str = include_str!("differential.txt");
 
-/// What clients are able to do differs as widely as it may.
+/// The client capability sets to test, chosen to differ as much as possible.
 const CLIENTS: [(&str, Capabilities); 3] = [
     ("old", OLD),
     ("new", NEW),
@@ -37,7 +37,7 @@ struct Case {
 }
 
 struct ScriptStep {
-    /// In the corpus, from 1.
+    /// The line number in the corpus, from 1.
     line: usize,
     text: &'static str,
     /// Why the answers differ, if they must.
@@ -72,7 +72,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// One end of the comparison, with the statements that it prepared.
+/// One side of the comparison: a client, and the statements that it prepared.
 struct Side {
     client: RawClient,
     capabilities: Capabilities,
@@ -148,7 +148,7 @@ impl Side {
         self.client.command(command, arguments, answer).1
     }
 
-    /// The number of a statement differs from one server to the next, and is left out.
+    /// Prepares a statement. Its id differs between servers, so it is zeroed in the response.
     fn prepare(&mut self, sql: &[u8]) -> Vec<u8> {
         let mut wire = self.ask(CommandByte::STMT_PREPARE, sql, Answer::Prepare);
         if wire[HEADER_LENGTH] == 0 {
@@ -159,14 +159,14 @@ impl Side {
         wire
     }
 
-    /// Number of a statement of this case, from 0; one that never was gets a number that nobody has.
+    /// The id of the case's prepared statement with this index, from 0. An unknown index gives an unused id.
     fn statement(&self, number: &str) -> [u8; 4] {
         let index: usize = number.parse().unwrap();
         let unknown = 999_999_u32.to_le_bytes();
         self.statements.get(index).copied().unwrap_or(unknown)
     }
 
-    /// `NUMBER[:FLAGS] [VALUE...]` with values `null`, `long` (sent already), `int=`, `double=` and `text=`.
+    /// Executes `NUMBER[:FLAGS] [VALUE...]`, with values `null`, `long` (sent already), `int=`, `double=` and `text=`.
     fn execute(&mut self, text: &str) -> Vec<u8> {
         let mut words = text.split(' ');
         let head = words.next().unwrap();
@@ -221,7 +221,7 @@ impl Side {
     }
 }
 
-/// A result of so many columns.
+/// A SELECT with this many columns.
 fn wide(columns: usize) -> String {
     let columns: Vec<_> = (0..columns)
         .map(|number| format!("{number} AS c{number}"))
@@ -229,7 +229,7 @@ fn wide(columns: usize) -> String {
     format!("SELECT {}", columns.join(", "))
 }
 
-/// `\xHH` is a byte.
+/// Replaces each `\xHH` by its byte.
 fn unescape(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = text;
@@ -242,7 +242,7 @@ fn unescape(text: &str) -> Vec<u8> {
     out
 }
 
-/// One line for each packet.
+/// Formats packets for display, one per line.
 fn shown(wire: &[u8]) -> String {
     let mut text = String::new();
     let mut rest = wire;
@@ -262,7 +262,7 @@ async fn empty_schema(admin: &mut Conn) {
     }
 }
 
-/// What a case answers on each line.
+/// The response to each line of a case.
 fn answers(port: u16, capabilities: Capabilities, case: &Case) -> Vec<Vec<u8>> {
     let mut side = Side::login(port, capabilities);
     let steps = case.steps.iter();
@@ -270,10 +270,10 @@ fn answers(port: u16, capabilities: Capabilities, case: &Case) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_packets_as_from_the_server() {
+async fn the_router_returns_the_same_packets_as_the_server() {
     let server = Mysqld::start().await;
     let mut admin = server.admin().await;
-    // Answers of slow statements say so, and on a busy machine any may be slow.
+    // Responses to slow statements carry a status flag, and on a busy machine any statement may be slow.
     let patient = "SET GLOBAL long_query_time = 3600";
     admin.query_drop(patient).await.unwrap();
     server.admit_app().await;

@@ -29,23 +29,23 @@ async fn set(server: &Mysqld, statements: &[&str]) {
     }
 }
 
-/// Of the connection that a new session gets; empty: it is in plain text.
+/// The TLS cipher of the server connection that a new session gets; empty if it is unencrypted.
 async fn cipher(router: &TestRouter) -> String {
     let mut app = router.connect().await;
-    // Asked alone, the router would describe the client's connection.
+    // `DO 0` sends the query to the server. Without it, the router would report the client connection's cipher.
     let status = app.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'; DO 0");
     let (_, cipher): (String, String) = status.await.unwrap().unwrap();
     cipher
 }
 
-/// Why a client of the router gets nothing.
+/// The error message that a client gets when it connects to the router.
 async fn refusal(router: &TestRouter) -> String {
     let connected = mysql_async::Conn::new(router.options("shop")).await;
     connected.map(drop).unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_insists_gets_tls() {
+async fn the_router_uses_tls_if_the_server_requires_it() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.server_tls = ServerTls::encrypt().unwrap();
@@ -64,7 +64,7 @@ async fn a_server_that_insists_gets_tls() {
     let back: Option<String> = app.exec_first("SELECT ?", (&large,)).await.unwrap();
     assert!(back.as_ref() == Some(&large));
     for name in ["one", "two", "three"] {
-        // A write is never repeated, so that its connection must be known to be dead before.
+        // A write is never retried, so the router must detect the dead connection before it sends one.
         server.kill_sessions_of_the_router().await;
         let insert = format!("INSERT INTO product (name) VALUES ('{name}')");
         app.query_drop(insert).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_server_that_insists_gets_tls() {
     assert_eq!(names, ["one", "two", "three"]);
 }
 
-/// A CA, and a certificate of it for an agent on `host`.
+/// Creates a CA, and a certificate signed by it for an agent on `host`.
 fn issue(directory: &Path, host: &str) -> TlsFiles {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -115,7 +115,7 @@ async fn show(server: &Mysqld, files: &TlsFiles) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
+async fn a_server_certificate_must_have_the_right_ca_and_host() {
     let server = Mysqld::start().await;
     let directory = tempfile::tempdir().unwrap();
     let right = issue(&directory.path().join("right"), "127.0.0.1");
@@ -148,9 +148,9 @@ async fn a_certificate_that_counts_is_of_the_right_ca_and_host() {
     assert!(told.contains("does not match its host name"), "{told}");
 }
 
-/// The agent's files change, and with them the server's certificate: nobody restarts anything.
+/// The agent's certificate files change, and so does the server's certificate, without any restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_is_replaced_while_all_runs() {
+async fn a_certificate_is_replaced_without_a_restart() {
     let server = Mysqld::start().await;
     let directory = tempfile::tempdir().unwrap();
     let files = issue(directory.path(), "127.0.0.1");
@@ -163,7 +163,7 @@ async fn a_certificate_is_replaced_while_all_runs() {
     show(&server, &files).await;
     set(&server, &["SET GLOBAL require_secure_transport = ON"]).await;
     assert_ne!(cipher(&router).await, "");
-    // Of another CA, so that the old one is of no use to anybody.
+    // The new certificate has another CA, so the old one is no longer accepted.
     issue(directory.path(), "127.0.0.1");
     live.changed().await;
     set(&server, &["ALTER INSTANCE RELOAD TLS"]).await;
@@ -174,7 +174,7 @@ async fn a_certificate_is_replaced_while_all_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_tls_is_refused_where_it_is_needed() {
+async fn a_server_without_tls_is_refused_if_tls_is_required() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.server_tls = ServerTls::encrypt().unwrap();

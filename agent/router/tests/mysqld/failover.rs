@@ -24,9 +24,9 @@ async fn count(connection: &mut Conn) -> i64 {
         .unwrap()
 }
 
-/// A commit that could not write its binary log may be found there all the same when the server starts again, and on replicas.
+/// A commit that failed to write the binary log may still be there after a restart, and on replicas.
 #[tokio::test]
-async fn an_error_that_leaves_the_outcome_open_is_told_as_such() {
+async fn a_binary_log_or_commit_error_is_reported_as_outcome_unknown() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut app = router.connect().await;
@@ -36,7 +36,7 @@ async fn an_error_that_leaves_the_outcome_open_is_told_as_such() {
         assert_eq!(code(outcome), 9001, "{number}");
         let outcome = app.query_drop(format!("SELECT 1; {fails}")).await;
         assert_eq!(code(outcome), 9001, "{number} after a result");
-        // What is not committed is known to be gone.
+        // Inside a transaction the outcome is known, because nothing was committed.
         app.query_drop("BEGIN").await.unwrap();
         app.query_drop("INSERT INTO product (name) VALUES ('a')")
             .await
@@ -49,9 +49,9 @@ async fn an_error_that_leaves_the_outcome_open_is_told_as_such() {
     assert_eq!(code(app.query_drop(other).await), 1599);
 }
 
-/// Some errors end the transaction: one of a CREATE TABLE comes after its commit.
+/// A statement that fails may still end the transaction: CREATE TABLE commits before it fails.
 #[tokio::test]
-async fn what_an_error_may_have_ended_is_not_told_as_rolled_back() {
+async fn a_transaction_that_an_error_may_have_committed_is_not_reported_as_rolled_back() {
     const INSERT: &str = "INSERT INTO product (name) VALUES ('once')";
     const FAILS: &str = "CREATE TABLE product (id INT)";
     let server = Mysqld::start().await;
@@ -62,9 +62,9 @@ async fn what_an_error_may_have_ended_is_not_told_as_rolled_back() {
         (&[INSERT], "SELECT 1", 9002),
         (&[INSERT, FAILS], "COMMIT", 9001),
         (&[INSERT, FAILS], "SELECT 1", 9001),
-        // A status says that it is open.
+        // The status flags of the later SELECT show that the transaction is still open.
         (&[INSERT, "SELECT nosuch", "SELECT 1"], "COMMIT", 9002),
-        // By now it is a write of its own.
+        // The failed DDL has ended the transaction, so the UPDATE runs with autocommit.
         (&[FAILS], "UPDATE product SET amount = SLEEP(30)", 9001),
     ] {
         app.query_drop("BEGIN").await.unwrap();
@@ -92,7 +92,7 @@ async fn what_an_error_may_have_ended_is_not_told_as_rolled_back() {
         app.query_drop("ROLLBACK").await.unwrap();
         app.query_drop("SELECT 1").await.unwrap();
     }
-    // Nothing is to be rolled back, and nobody asks for more.
+    // ROLLBACK succeeds even though the failed DDL has committed the transaction and the connection is lost.
     for sql in ["BEGIN", INSERT] {
         app.query_drop(sql).await.unwrap();
     }
@@ -102,9 +102,9 @@ async fn what_an_error_may_have_ended_is_not_told_as_rolled_back() {
     assert_eq!(count(&mut app).await, 3);
 }
 
-/// A host that has lost its power says nothing any more, and without coordinators nobody else does. Only the kernel asks.
+/// A host that loses power sends nothing, and without coordinators only TCP keepalive detects that.
 #[tokio::test]
-async fn connections_to_servers_are_kept_alive() {
+async fn connections_to_servers_use_tcp_keepalive() {
     const ESTABLISHED: &str = "01";
     const KEEPALIVE_TIMER: &str = "02";
     let server = Mysqld::start().await;
@@ -123,7 +123,7 @@ async fn connections_to_servers_are_kept_alive() {
         timer.starts_with(KEEPALIVE_TIMER)
     };
     let asked = timeout(PATIENCE, async {
-        // Until what was sent last is acknowledged, another timer runs.
+        // The socket shows another timer until the last data sent has been acknowledged.
         while !is_asked() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -150,7 +150,7 @@ async fn wait_for_metric(router: &TestRouter, wanted: &str) {
 }
 
 #[tokio::test]
-async fn a_planned_move_is_not_seen_outside_transactions() {
+async fn a_switchover_causes_no_errors_outside_transactions() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let mut waits = router.connect().await;
@@ -184,7 +184,7 @@ async fn a_planned_move_is_not_seen_outside_transactions() {
         rows
     });
     wait_for_held(&router, 1).await;
-    // What is open may come to its end.
+    // An open transaction may still commit.
     in_transaction.query_drop("COMMIT").await.unwrap();
     old.admin()
         .await
@@ -204,7 +204,7 @@ async fn a_planned_move_is_not_seen_outside_transactions() {
         9009,
         "its warnings were the old server's to tell"
     );
-    // A straggling snapshot with the old primary is not believed.
+    // A late snapshot that names the old primary is ignored.
     router
         .topology
         .publish(snapshot(4, 1, Serving, Some(old.endpoint()), &[]));
@@ -224,9 +224,9 @@ fn held_seconds(router: &TestRouter) -> String {
         .to_owned()
 }
 
-/// Slower than one in 4 ms, whoever writes.
+/// At most one write passes every 4 ms, over all sessions.
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_to_a_primary_that_hands_over_soon_pass_one_by_one() {
+async fn writes_are_throttled_shortly_before_a_switchover() {
     const WRITERS: u32 = 4;
     const WRITES: u32 = 20;
     let server = Mysqld::start().await;
@@ -267,9 +267,9 @@ async fn writes_to_a_primary_that_hands_over_soon_pass_one_by_one() {
     );
 }
 
-/// Else all of them would log in at once when it has taken over, and writes would wait for that.
+/// Otherwise all sessions would log in to the new primary at once, and writes would wait for that.
 #[tokio::test]
-async fn sessions_are_logged_in_where_their_primary_will_be_soon() {
+async fn connections_to_the_next_primary_are_opened_before_a_switchover() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let (mut writer, mut reader) = (router.connect().await, router.connect().await);
@@ -298,7 +298,7 @@ async fn sessions_are_logged_in_where_their_primary_will_be_soon() {
 }
 
 #[tokio::test]
-async fn a_server_that_takes_no_writes_is_waited_out() {
+async fn writes_to_a_read_only_primary_wait_for_the_new_primary() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let (mut app, mut cut) = (router.connect().await, router.connect().await);
@@ -336,7 +336,7 @@ async fn a_server_that_takes_no_writes_is_waited_out() {
 }
 
 #[tokio::test]
-async fn a_killed_primary() {
+async fn after_a_primary_crash_reads_are_retried_and_running_writes_fail() {
     let (mut old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let mut cut = router.connect().await;
@@ -389,9 +389,9 @@ async fn a_killed_primary() {
     assert_eq!(count(&mut cut).await, 1);
 }
 
-/// It may be what ends servers: the next primary is to live.
+/// The read itself may be crashing the servers, and must not crash the next primary too.
 #[tokio::test]
-async fn a_read_that_was_lost_twice_is_not_sent_again() {
+async fn a_read_that_lost_its_connection_twice_is_not_retried() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut app = router.connect().await;
@@ -411,13 +411,13 @@ async fn a_read_that_was_lost_twice_is_not_sent_again() {
     app.query_drop("SELECT 1").await.unwrap();
 }
 
-/// More rows than fit between a server and a client that does not read.
+/// A result larger than the buffers between a server and a client that does not read.
 const MANY_ROWS: &str = "WITH RECURSIVE n(a) AS (SELECT 1 UNION ALL SELECT a+1 FROM n WHERE a<900) \
                          SELECT REPEAT('x', 1000) FROM n JOIN n m";
 
-/// Behind whole rows a client can be told; in the middle of one it could only be left.
+/// An error can be sent after a complete row. In the middle of a row the router could only disconnect.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_that_breaks_off_ends_with_an_error() {
+async fn an_interrupted_result_set_ends_with_an_error() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();
@@ -435,7 +435,7 @@ async fn an_answer_that_breaks_off_ends_with_an_error() {
 }
 
 #[tokio::test]
-async fn waiting_ends() {
+async fn waiting_for_a_primary_is_limited_in_time_and_number_of_statements() {
     let mut server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.hold.time = Duration::from_millis(300);
@@ -470,7 +470,7 @@ async fn waiting_ends() {
 }
 
 #[tokio::test]
-async fn replicas_and_drain() {
+async fn replica_sessions_read_from_a_replica_and_a_drain_lets_transactions_finish() {
     let (primary, replica) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&primary, |_| {});
     router.topology.publish(snapshot(
@@ -536,7 +536,7 @@ async fn replicas_and_drain() {
 }
 
 #[tokio::test]
-async fn the_holder_of_a_lock_finishes_while_the_primary_hands_over() {
+async fn a_session_with_a_named_lock_can_finish_during_a_switchover() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let publish = |revision, epoch, state| {

@@ -10,7 +10,7 @@ use crate::server::{Mysqld, TestRouter};
 
 const LOAD: &str = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE product FIELDS TERMINATED BY ','";
 
-/// Asks for the file to be read, and takes the server's question for it.
+/// Sends a LOAD DATA LOCAL statement, and returns the server's request for the file.
 fn ask(client: &mut RawClient, sql: &str) -> Vec<u8> {
     client.write_packet(0, &encode_query(sql.as_bytes(), NEWEST));
     client.read_packet().unwrap().1
@@ -33,7 +33,7 @@ fn send(client: &mut RawClient, first: usize, rows: usize, rows_per_packet: usiz
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_of_the_client() {
+async fn load_data_local_passes_the_clients_file_to_the_server() {
     let mut server = Mysqld::start().await;
     let mut admin = server.admin().await;
     admin
@@ -49,7 +49,7 @@ async fn a_file_of_the_client() {
         let loaded = client.read_answer(Answer::Results).0;
         assert_eq!((loaded.error, loaded.affected_rows), (None, rows as u64));
     }
-    // A wrong row in the middle; the connection goes on.
+    // Loading into a missing table fails, and the connection stays usable.
     assert_eq!(
         ask(
             &mut client,
@@ -60,12 +60,12 @@ async fn a_file_of_the_client() {
     let (summary, _) = client.query("SELECT COUNT(*) FROM product HAVING COUNT(*) = 100003");
     assert_eq!((summary.error, summary.has_rows), (None, true));
 
-    // One that does not let itself be asked is not asked.
+    // A client without the LOCAL_FILES capability gets an error instead of a file request.
     let mut closed = RawClient::login(port, NEW, "caching_sha2_password");
     assert!(closed.query(LOAD).0.error.is_some());
     assert_eq!(closed.query("SELECT 1").0.error, None);
 
-    // A client that vanishes in the middle, and a server that does.
+    // The client disconnects in the middle of a file. Then the server crashes in the middle of another.
     let mut leaver = RawClient::login(port, NEWEST, "caching_sha2_password");
     assert_eq!(ask(&mut leaver, LOAD), b"\xfbrows");
     leaver.write_packet(2, b"200000,half");

@@ -13,12 +13,12 @@ use crate::server::{Mysqld, TestRouter, code, snapshot};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Rows that come one after the other for some seconds.
+/// A query whose rows arrive gradually over several seconds.
 const SLOW_ROWS: &str = "WITH RECURSIVE n(a) AS (SELECT 1 UNION ALL SELECT a+1 FROM n WHERE a<900) \
                          SELECT SLEEP(0.01), REPEAT('x', 4000) FROM n";
 
 #[tokio::test]
-async fn a_hanging_primary_that_was_replaced() {
+async fn statements_stop_waiting_for_a_hanging_primary_that_was_replaced() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let (mut reader, mut writer) = (router.connect().await, router.connect().await);
@@ -42,7 +42,7 @@ async fn a_hanging_primary_that_was_replaced() {
     router
         .topology
         .publish(snapshot(2, 2, Serving, Some(new.endpoint()), &[]));
-    // An answer that has begun may come to its end; one that has not is not waited for as long.
+    // A response that has begun gets more time to finish than one that has not, so the write fails first.
     let first = timeout(PATIENCE, async {
         tokio::select! {
             code = &mut write => Some(code),
@@ -53,16 +53,16 @@ async fn a_hanging_primary_that_was_replaced() {
     timeout(PATIENCE, read).await.unwrap();
 }
 
-/// Each connection that lies idle there would be tried for some seconds, one after the other.
+/// Otherwise each idle connection to the old primary would be tried in turn, for several seconds each.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=servers"]
-async fn idle_connections_to_a_hanging_primary_that_was_replaced() {
+async fn idle_connections_to_a_replaced_hanging_primary_are_not_all_tried() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     let mut former = Vec::new();
     for _ in 0..2 {
         let mut app = router.connect().await;
-        // Whoever gets its connection has to take that back first.
+        // The next session on this connection has to undo this setting first.
         app.query_drop("SET sort_buffer_size = 300000")
             .await
             .unwrap();
@@ -85,6 +85,6 @@ async fn idle_connections_to_a_hanging_primary_that_was_replaced() {
     let next = snapshot(2, 2, Serving, Some(new.endpoint()), &[]);
     assert!(router.topology.publish(next));
     assert_eq!(app.read_answer(Answer::Results).0.error, None);
-    // So long one connection is tried.
+    // That is enough time to try only one connection.
     assert!(before.elapsed() < Duration::from_secs(3));
 }

@@ -13,7 +13,7 @@ use crate::server::{KeptUser, Mysqld, TestRouter, code, snapshot};
 const SEVERAL_REPLICA_SETS: u16 = 9010;
 const NAMES: &str = "SELECT name FROM product ORDER BY id LIMIT 1";
 
-/// A server with the schemas `shop` and `stock`; the table `product` of each has a row with its name.
+/// A server with the schemas `shop` and `stock`. The table `product` of each has one row with the schema's name.
 async fn server() -> Mysqld {
     let server = Mysqld::start().await;
     let mut admin = server.admin().await;
@@ -28,7 +28,7 @@ async fn server() -> Mysqld {
     server
 }
 
-/// With the keyspace `stock` besides, on that replica set.
+/// Adds the keyspace `stock` to the snapshot, on the given replica set.
 fn with_stock(mut snapshot: RoutingSnapshot, replica_set: &str) -> RoutingSnapshot {
     let shard = ShardRoute {
         range: KeyRange::full(),
@@ -83,18 +83,18 @@ async fn a_transaction_follows_its_session_into_another_keyspace() {
     ] {
         run(&mut session, &[&format!("USE {database}")]).await;
         assert_eq!(name(&mut session).await, expected, "{database}");
-        // Wherever the session is, this one stays where it was prepared.
+        // A prepared statement runs in the database in which it was prepared, whichever one the session uses now.
         let found: Option<String> = session.exec_first(&prepared, ()).await.unwrap();
         assert_eq!(found.as_deref(), Some("stock"), "{database}");
         assert_eq!(name(&mut session).await, expected, "{database}");
     }
-    // The primary is about to move: what is open may come to its end.
+    // A switchover has begun, but the open transaction may finish.
     router.topology.publish(serving(3, Moving));
     run(&mut session, &["USE stock"]).await;
     assert_eq!(name(&mut session).await, "stock");
     run(&mut session, &["COMMIT"]).await;
     router.topology.publish(serving(4, Serving));
-    // A schema that is gone takes no transaction with it.
+    // The transaction survives when the session's current schema is dropped.
     run(&mut session, begin).await;
     run(&mut session, &["USE stock"]).await;
     let mut admin = server.admin().await;
@@ -134,15 +134,15 @@ async fn a_transaction_stays_in_its_replica_set() {
             let refused = session.query_drop(refused).await;
             assert_eq!(code(refused), SEVERAL_REPLICA_SETS, "{state:?}");
         }
-        // A transaction ends wherever the session is.
+        // COMMIT works even if the session's database is on another replica set.
         run(&mut session, &["COMMIT", "USE shop"]).await;
         assert_eq!(name(&mut session).await, "shop");
     }
 }
 
-/// To go there and back makes the server forget how many rows the statement before has changed.
+/// Switching to a prepared statement's schema and back makes the server forget that statement's row count.
 #[tokio::test]
-async fn a_count_that_is_not_known_any_more_is_no_other_count() {
+async fn a_lost_row_count_gives_an_error_instead_of_a_wrong_number() {
     const DIAGNOSTICS_LOST: u16 = 9009;
     const COUNT: &str = "SELECT ROW_COUNT()";
     let server = server().await;
@@ -177,9 +177,9 @@ fn apart(server: &Mysqld, other: &Mysqld) -> RoutingSnapshot {
     with_stock(two, "rs1")
 }
 
-/// Names without a keyspace are those of the session's own, which is elsewhere.
+/// Unqualified table names belong to the session's keyspace, which is on another replica set.
 #[tokio::test]
-async fn names_are_not_looked_up_where_the_connection_happens_to_be() {
+async fn unqualified_names_are_not_resolved_in_the_connections_old_schema() {
     const NO_SUCH_TABLE: [u16; 3] = [1046, 1109, 1146];
     let (server, other) = (server().await, server().await);
     let router = TestRouter::start(&server, |_| {});
@@ -197,9 +197,9 @@ async fn names_are_not_looked_up_where_the_connection_happens_to_be() {
     assert_eq!(name(&mut session).await, "shop");
 }
 
-/// A connection that cannot be without a schema again goes to the information schema, where some tables show what others run.
+/// A connection cannot unset its schema, so it uses `information_schema`, where tables show other sessions' SQL.
 #[tokio::test]
-async fn nobody_looks_at_others_from_where_no_schema_is() {
+async fn a_connection_left_in_information_schema_cannot_read_the_process_list() {
     const TABLE_ACCESS_DENIED: u16 = 1142;
     let (server, other) = (server().await, server().await);
     let router = TestRouter::start(&server, |_| {});
@@ -223,7 +223,7 @@ async fn nobody_looks_at_others_from_where_no_schema_is() {
 }
 
 #[tokio::test]
-async fn clients_that_wait_for_a_table_leave_connections_to_other_keyspaces() {
+async fn clients_blocked_on_a_table_leave_pool_connections_for_other_keyspaces() {
     const CLIENTS: usize = 4;
     let server = server().await;
     let router = TestRouter::start(&server, |config| {

@@ -1,4 +1,4 @@
-//! Logins that authenticate in other ways than by the scramble in the first handshake response.
+//! Logins that authenticate by other means than the scramble in the first handshake response.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -69,7 +69,7 @@ fn begin_under_tls(
     let mut response = respond(&Greeting::parse(&greeting).unwrap());
     response.capabilities = NEW.with(Capabilities::SSL);
     write_packet(&mut plain, 1, &response.encode_ssl_request());
-    // The router's certificate names nobody.
+    // The router's certificate has no host name, so it is not verified.
     let config = ServerTls::encrypt().unwrap().config().unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     let tls = ClientConnection::new(config, name).unwrap();
@@ -78,7 +78,7 @@ fn begin_under_tls(
     stream
 }
 
-/// Logs in over TLS with a scramble of something else, then with the password itself; returns the last packet.
+/// Logs in over TLS with a wrong scramble, then with the cleartext password. Returns the last packet.
 fn login_in_full(port: u16, password: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
     let mut stream = begin_under_tls(port, &mut input, |greeting| {
@@ -92,7 +92,7 @@ fn login_in_full(port: u16, password: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_password_itself_under_tls() {
+async fn full_authentication_over_tls_checks_the_cleartext_password() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.tls = Some(server.tls(None)));
     let port = router.handle.local_address().port();
@@ -101,9 +101,9 @@ async fn the_password_itself_under_tls() {
     assert_eq!(ErrPacket::parse(&refused).unwrap().code, ACCESS_DENIED);
 }
 
-/// At once, as the client of MySQL does it, or when it is asked.
+/// The client sends the password either at once, as the `mysql` client does, or when the router asks for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_that_name_clear_text() {
+async fn the_cleartext_plugin_works_over_tls() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.tls = Some(server.tls(None)));
     let port = router.handle.local_address().port();
@@ -141,9 +141,9 @@ async fn clients_that_name_clear_text() {
     }
 }
 
-/// Anybody could read it: as a server does it, the router asks for a scramble, and takes nothing else.
+/// Anybody could read a cleartext password, so the router asks for a scramble and accepts nothing else, as MySQL does.
 #[tokio::test(flavor = "multi_thread")]
-async fn clear_text_without_tls() {
+async fn the_cleartext_plugin_without_tls_is_switched_to_a_scramble() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();
@@ -176,9 +176,9 @@ async fn clear_text_without_tls() {
     }
 }
 
-/// Some clients take the NUL behind a challenge that they get by a switch for a part of it.
+/// Some clients treat the NUL after the nonce of an auth switch request as part of the nonce.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switch_whose_challenge_is_taken_with_its_end() {
+async fn a_scramble_that_includes_the_nonces_trailing_nul_is_accepted() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();
@@ -197,15 +197,15 @@ async fn a_switch_whose_challenge_is_taken_with_its_end() {
             assert_eq!(ErrPacket::parse(&packet).unwrap().code, ACCESS_DENIED);
             continue;
         }
-        // That the scramble was right, then the OK.
+        // The first packet said that the scramble was right. The OK follows it.
         let (_, packet) = client.read_packet().unwrap();
         assert_eq!(AuthPacket::parse(&packet).unwrap(), AuthPacket::Ok);
     }
 }
 
-/// The client is told of itself, not of the account that the router has at the server.
+/// The error names the client's user, not the router's account on the server.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_the_router_may_not_use() {
+async fn access_denied_to_a_database_names_the_clients_user() {
     let server = Mysqld::start().await;
     let mut admin = server.admin().await;
     for sql in [
@@ -225,7 +225,7 @@ async fn a_database_that_the_router_may_not_use() {
         assert!(told.contains("'app'") && told.contains("'mysql'"), "{told}");
         assert_eq!(code(result), DATABASE_ACCESS_DENIED);
     };
-    // The driver asks for variables as soon as it is in.
+    // The driver queries variables right after the login, so connecting already fails.
     let fresh = mysql_async::Conn::new(router.options("mysql")).await;
     refused(fresh.map(drop));
     let mut other = router.connect().await;

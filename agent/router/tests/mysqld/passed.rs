@@ -9,7 +9,7 @@ use vt_wire::scanner::Answer;
 use super::raw::{NEW, RawClient};
 use super::server::TestRouter;
 
-/// A session with one row to select, by its `id` 1.
+/// Opens a session, and inserts one row with `id` 1 to select.
 pub fn session(router: &TestRouter, keyspace: &str) -> RawClient {
     let port = router.handle.local_address().port();
     let mut client = RawClient::login(port, NEW, "caching_sha2_password");
@@ -18,7 +18,7 @@ pub fn session(router: &TestRouter, keyspace: &str) -> RawClient {
     client
 }
 
-/// The packet that selects the row as text.
+/// The COM_QUERY packet that selects the test row.
 pub fn text() -> Vec<u8> {
     let mut wire = Vec::new();
     let select = encode_query(b"SELECT name FROM product WHERE id = 1", NEW);
@@ -26,12 +26,12 @@ pub fn text() -> Vec<u8> {
     wire
 }
 
-/// The packet that executes what is prepared here, the session's first statement.
+/// Prepares the SELECT as the session's first statement, and returns the packet that executes it.
 pub fn prepared(client: &mut RawClient) -> Vec<u8> {
     let prepare = b"SELECT name FROM product WHERE id = ?";
     let (summary, _) = client.command(CommandByte::STMT_PREPARE, prepare, Answer::Prepare);
     assert!(summary.error.is_none());
-    // The first statement of the session, without a cursor, once; no NULL, types follow: a 64-bit number, which is 1.
+    // Statement id 1, no cursor, one iteration, no NULLs, types follow: a 64-bit integer with the value 1.
     let arguments = [
         &1_u32.to_le_bytes()[..],
         &[0],
@@ -46,7 +46,7 @@ pub fn prepared(client: &mut RawClient) -> Vec<u8> {
     wire
 }
 
-/// Asks with one packet as often as it is told. All its answers are as long as the first.
+/// Sends the same packet repeatedly. Every response must have the length of the first.
 pub struct Repeater<'a> {
     client: &'a mut RawClient,
     command: &'a [u8],

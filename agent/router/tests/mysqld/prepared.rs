@@ -1,5 +1,4 @@
-//! Prepared statements: sessions that prepare the same SQL share a statement on the server, and clients cannot notice
-//! it.
+//! Prepared statements: sessions that prepare the same SQL share a statement on the server, invisibly to clients.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use vt_wire::scanner::Answer;
 use crate::raw::{NEW, RawClient};
 use crate::server::{KeptUser, Mysqld, TestRouter, code};
 
-/// More than a server's connection keeps prepared.
+/// More sessions than one server connection keeps prepared statements.
 const SESSIONS: i64 = 150;
 
 /// How many statements a server has prepared since it started.
@@ -23,7 +22,7 @@ async fn prepared(admin: &mut Conn) -> u64 {
 }
 
 #[tokio::test]
-async fn sessions_share_what_they_prepared_alike() {
+async fn sessions_that_prepare_the_same_sql_share_one_server_statement() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 1);
     let mut sessions: Vec<(Conn, Statement)> = Vec::new();
@@ -45,7 +44,7 @@ async fn sessions_share_what_they_prepared_alike() {
     }
     assert_eq!(prepared(&mut admin).await, before);
 
-    // Who reads texts in another way has a statement of its own.
+    // A session with another `sql_mode` parses SQL differently, so it gets its own statement.
     let (session, _) = &mut sessions[0];
     session
         .query_drop("SET sql_mode = 'ANSI_QUOTES'")
@@ -82,9 +81,9 @@ async fn a_statement_runs_in_the_database_where_it_was_prepared() {
     assert_eq!(database.as_deref(), Some("information_schema"));
 }
 
-/// What a server tells of so many values is longer than all else that the router asks it for itself.
+/// The PREPARE response for this many parameters is longer than any other that the router reads for itself.
 #[tokio::test]
-async fn a_statement_of_many_values_is_prepared_anew() {
+async fn a_statement_with_65535_parameters_is_prepared_again_on_a_new_connection() {
     const VALUES: usize = 65_535;
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
@@ -99,7 +98,7 @@ async fn a_statement_of_many_values_is_prepared_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cursor_bears_another_execution_of_the_same_text() {
+async fn a_cursor_survives_another_execution_of_the_same_sql() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();
@@ -121,15 +120,15 @@ async fn a_cursor_bears_another_execution_of_the_same_text() {
         let fetched = run(CommandByte::STMT_FETCH, &fetch(id), Answer::Rows);
         assert_eq!((fetched.error, fetched.rows), (None, 1));
     }
-    // To close one does not close the other.
+    // Closing one statement does not close the other.
     client.write_packet(0, &[&[CommandByte::STMT_CLOSE.0], &first[..]].concat());
     let fetched = client.command(CommandByte::STMT_FETCH, &fetch(&second), Answer::Rows);
     assert_eq!((fetched.0.error, fetched.0.rows), (None, 1));
 }
 
-/// Clients send them anew before each execution, whatever became of the last one.
+/// Clients send long data again before each execution, whether or not the last one succeeded.
 #[tokio::test(flavor = "multi_thread")]
-async fn long_data_are_those_of_one_execution() {
+async fn long_data_belongs_to_one_execution_only() {
     const TRANSACTION_LOST: u16 = 9002;
     const USER_LIMIT_REACHED: u16 = 1226;
     const SQL: &[u8] = b"SELECT LENGTH(?) + 1";
@@ -142,7 +141,7 @@ async fn long_data_are_those_of_one_execution() {
     let execute = |client: &mut RawClient| {
         let long_data = [CommandByte::STMT_SEND_LONG_DATA.0];
         client.write_packet(0, &[&long_data, id, &[0, 0], b"abc"].concat());
-        // One value, which is a BLOB.
+        // One parameter, of type BLOB.
         let execute = [id, &[0, 1, 0, 0, 0, 0, 1, 0xFC, 0]].concat();
         let (summary, wire) = client.command(CommandByte::STMT_EXECUTE, &execute, Answer::Results);
         let row = [0, 0, 4, 0, 0, 0, 0, 0, 0, 0];
@@ -161,20 +160,20 @@ async fn long_data_are_those_of_one_execution() {
     let mut user = KeptUser::new("app", &[("*", "read")]);
     user.statements_per_second_max = Some(1);
     router.keep(&[user]);
-    // On a slow machine a second may go by between two of them.
+    // Repeat until one is refused: on a slow machine a second may pass between two executions.
     let refused = std::iter::repeat_with(|| execute(&mut client)).find_map(|error| error);
     assert_eq!(refused, Some(USER_LIMIT_REACHED));
     router.keep(&[KeptUser::new("app", &[("*", "read")])]);
     assert_eq!(execute(&mut client), None);
 
-    // Data for a parameter that there is not: the server refuses the statement from then on.
+    // Long data for a parameter that does not exist makes the server refuse the statement.
     let long_data = [CommandByte::STMT_SEND_LONG_DATA.0];
     client.write_packet(0, &[&long_data, id, &[9, 0], b"abc"].concat());
     assert!(execute(&mut client).is_some());
     assert_eq!(execute(&mut client), None);
 }
 
-/// A session in a transaction, with a statement that its connection does not know, on a table that somebody alters.
+/// A session in a transaction whose statement must be prepared again, on a table that another session is altering.
 struct Waiting {
     app: Conn,
     statement: Statement,
@@ -209,7 +208,7 @@ impl Waiting {
         }
     }
 
-    /// Nobody holds the table any more, and the session commits what it has written.
+    /// Releases the table, waits for the ALTER, and commits the session's transaction.
     async fn end(mut self) {
         self.reader.query_drop("COMMIT").await.unwrap();
         self.altering.await.unwrap();
@@ -229,9 +228,9 @@ async fn others(server: &Mysqld) -> Option<u32> {
     server.admin().await.query_first(count).await.unwrap()
 }
 
-/// Locks may make it long, as they do with the statement itself.
+/// Preparing again may wait long for locks, just as the statement itself may.
 #[tokio::test]
-async fn a_statement_is_prepared_anew_for_as_long_as_it_takes() {
+async fn preparing_a_statement_again_waits_for_locks_without_a_short_timeout() {
     let server = server_with_another_table().await;
     let router = TestRouter::start(&server, |_| {});
     let mut waiting = Waiting::begin(&server, &router).await;
@@ -247,7 +246,7 @@ async fn a_statement_is_prepared_anew_for_as_long_as_it_takes() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_preparation_can_be_ended_and_keeps_its_transaction() {
+async fn a_blocked_prepare_can_be_interrupted_and_keeps_its_transaction() {
     const INTERRUPTED: u16 = 1317;
     const LOCK_WAIT: u16 = 1205;
     const TOO_LONG: u16 = 3024;
@@ -279,7 +278,7 @@ async fn who_waits_for_a_preparation_can_be_ended_and_keeps_its_transaction() {
 
 /// A deadlock rolls the transaction back, and the client has to know.
 #[tokio::test]
-async fn an_error_of_a_preparation_is_told_as_the_server_says_it() {
+async fn an_error_from_preparing_again_reaches_the_client_unchanged() {
     const DEADLOCK: u16 = 1213;
     const NO_TABLE: u16 = 1146;
     let server = server_with_another_table().await;
@@ -290,7 +289,7 @@ async fn an_error_of_a_preparation_is_told_as_the_server_says_it() {
     for sql in ["BEGIN", "INSERT INTO product (name) VALUES ('a')"] {
         app.query_drop(sql).await.unwrap();
     }
-    // It has the one table and waits for the other.
+    // The RENAME locks `other`, and waits for `product`.
     let mut admin = server.admin().await;
     let renaming = tokio::spawn(async move {
         let rename = "RENAME TABLE shop.other TO shop.z, shop.product TO shop.y";

@@ -69,7 +69,7 @@ async fn a_procedure_that_fails_half_way_is_not_repeated() {
     assert_eq!(code_of_call, OUTCOME_UNKNOWN);
     assert_eq!(names(&server).await, ["a"]);
 
-    // The same error as that of a statement that the server has forgotten.
+    // These fail with error 1243, the same as for a prepared statement that the server has forgotten.
     for call in ["CALL unprepared()", "CALL released()", "CALL misnamed()"] {
         let call = session.prep(call).await.unwrap();
         assert_eq!(code(session.exec_drop(&call, ()).await), 1243);
@@ -78,7 +78,7 @@ async fn a_procedure_that_fails_half_way_is_not_repeated() {
 }
 
 #[tokio::test]
-async fn what_may_have_committed_is_not_told_as_rolled_back() {
+async fn a_procedure_that_may_have_committed_is_not_reported_as_rolled_back() {
     let server = Mysqld::start().await;
     create(
         &server,
@@ -102,7 +102,7 @@ async fn what_may_have_committed_is_not_told_as_rolled_back() {
 }
 
 #[tokio::test]
-async fn a_commit_by_autocommit_may_get_lost() {
+async fn a_connection_lost_during_set_autocommit_gives_outcome_unknown() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut session = router.connect().await;
@@ -112,7 +112,7 @@ async fn a_commit_by_autocommit_may_get_lost() {
     ] {
         session.query_drop(statement).await.unwrap();
     }
-    // Commits wait.
+    // The global read lock blocks commits.
     let mut admin = server.admin().await;
     admin
         .query_drop("FLUSH TABLES WITH READ LOCK")
@@ -126,7 +126,7 @@ async fn a_commit_by_autocommit_may_get_lost() {
     server.kill_sessions_of_the_router().await;
     let (mut session, code_of_set) = running.await.unwrap();
     assert_eq!(code_of_set, OUTCOME_UNKNOWN);
-    // Until it rolls back, nothing that it sends is taken for a part of the transaction.
+    // Every statement fails until the client rolls back.
     let next = session.query_drop("DELETE FROM product").await;
     assert_eq!(code(next), OUTCOME_UNKNOWN);
     session.query_drop("ROLLBACK").await.unwrap();
@@ -134,7 +134,7 @@ async fn a_commit_by_autocommit_may_get_lost() {
 }
 
 #[tokio::test]
-async fn what_a_procedure_leaves_stays_with_its_session() {
+async fn state_left_by_a_procedure_stays_with_its_session() {
     let server = Mysqld::start().await;
     create(
         &server,
@@ -167,7 +167,7 @@ async fn what_a_procedure_leaves_stays_with_its_session() {
         assert_eq!(refused, POOL_EXHAUSTED, "{leaves}");
         let state: Option<String> = session.query_first(STATE).await.unwrap();
         assert_eq!(state.as_deref(), Some(own), "{leaves}");
-        // Whoever resets his session gives the connection back.
+        // Resetting the session returns its connection to the pool.
         assert!(session.reset().await.unwrap());
         let state: Option<String> = other.query_first(STATE).await.unwrap();
         let expected = if leaves.starts_with("INSERT") {

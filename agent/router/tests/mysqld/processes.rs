@@ -19,11 +19,11 @@ use vt_wire::scanner::Answer;
 use crate::raw::{NEW, RawClient};
 use crate::server::{KeptUser, Mysqld, TestRouter, code, snapshot};
 
-/// Whatever takes longer hangs.
+/// A step that takes longer than this is considered to hang.
 const PATIENCE: Duration = Duration::from_secs(20);
 const STEP: Duration = Duration::from_millis(20);
 
-/// The session that runs a text that begins so.
+/// Waits for a session that runs a statement beginning with `part`, and returns its id.
 async fn running(app: &mut Conn, part: &str) -> u32 {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -44,7 +44,7 @@ async fn running(app: &mut Conn, part: &str) -> u32 {
     }
 }
 
-/// Waits until the server runs something like this, or nothing like this any more.
+/// Waits until the server runs a statement beginning with `part`, or until it runs none if `wanted` is false.
 async fn wait_for_server(admin: &mut Conn, part: &str, wanted: bool) {
     let sql =
         format!("SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '{part}%'");
@@ -57,7 +57,7 @@ async fn wait_for_server(admin: &mut Conn, part: &str, wanted: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_is_killed_and_its_session_goes_on() {
+async fn kill_query_ends_the_statement_but_not_the_session() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut killer = router.connect().await;
@@ -72,11 +72,11 @@ async fn a_statement_is_killed_and_its_session_goes_on() {
             (app, slept)
         });
         let id = running(&mut killer, "SELECT SLEEP(61)").await;
-        // The router lists it sooner, and what is killed before it sleeps gets error 1317.
+        // The router lists the statement earlier than the server. Killed before it sleeps, it would get error 1317.
         server.wait_for_running("User sleep", 1).await;
         killer.query_drop(format!("KILL QUERY {id}")).await.unwrap();
         let (mut app, slept) = victim.await.unwrap();
-        // So it says that it was interrupted.
+        // SLEEP() returns 1 when it is interrupted.
         assert_eq!(slept, Some(1));
         for _ in 0..3 {
             let kept: Option<Option<u32>> = app.query_first("SELECT @kept").await.unwrap();
@@ -86,7 +86,7 @@ async fn a_statement_is_killed_and_its_session_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_is_killed() {
+async fn kill_ends_a_session_and_its_statement_on_the_server() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("other", &[("shop", "read")])]);
@@ -111,10 +111,10 @@ async fn a_session_is_killed() {
     assert_eq!(seen, [(other.id(), "other".to_owned())]);
 
     killer.query_drop(format!("KILL {id}")).await.unwrap();
-    // Its last answer may still come.
+    // The killed session may still get a last response.
     drop(victim.await.unwrap());
     wait_for_server(&mut admin, "SELECT SLEEP(62)", false).await;
-    // It is known until it has taken leave of its client.
+    // The session stays listed until it has closed its client's connection.
     eventually("the session is unknown", async || {
         killer.query_drop(format!("KILL {id}")).await.is_err()
     })
@@ -122,7 +122,7 @@ async fn a_session_is_killed() {
     .unwrap();
     assert_eq!(code(killer.query_drop(format!("KILL {id}")).await), 1094);
 
-    // One that is idle ends too, by the command of old tools.
+    // An idle session can be killed too, here with COM_PROCESS_KILL, which old tools use.
     let mut idle = router.connect().await;
     let mut raw = RawClient::login(
         router.handle.local_address().port(),
@@ -143,7 +143,7 @@ async fn a_session_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_primary_is_killed() {
+async fn a_statement_that_waits_for_a_primary_can_be_killed() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut killer = router.connect().await;
@@ -173,12 +173,12 @@ async fn what_waits_for_a_primary_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_runs_for_nobody_is_ended() {
+async fn the_statement_of_a_disconnected_client_is_killed() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 2);
     let mut admin = server.admin().await;
     let port = router.handle.local_address().port();
-    // More than the pool has room for, one after the other.
+    // More clients than the pool has connections, one after the other.
     for _ in 0..5 {
         let mut leaver = RawClient::login(port, NEW, "caching_sha2_password");
         let mut wire = Vec::new();
@@ -194,7 +194,7 @@ async fn what_runs_for_nobody_is_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_ran_is_told_without_its_literals() {
+async fn show_vitrail_queries_lists_statements_without_their_literals() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.threads = 2;
@@ -219,7 +219,7 @@ async fn what_ran_is_told_without_its_literals() {
             1054
         );
     }
-    // The last is counted a moment after its client has the answer.
+    // The last statement is counted shortly after its client gets the response.
     let rows = eventually("three errors are counted", async || {
         let rows: Vec<Row> = apps[0].query("SHOW VITRAIL QUERIES").await.unwrap();
         let errors = rows.iter().map(|row| row.get::<u64, _>("Errors").unwrap());
@@ -267,7 +267,7 @@ async fn what_ran_is_told_without_its_literals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_takes_too_long_is_ended() {
+async fn a_statement_that_exceeds_the_time_limit_is_killed() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.statement_time_max = Some(Duration::from_secs(1));
@@ -287,7 +287,7 @@ async fn what_takes_too_long_is_ended() {
     assert_eq!(kept, Some(7));
 }
 
-/// What a process writes into its log, for a test to look at.
+/// Captures log output, so that a test can inspect it.
 #[derive(Clone, Default)]
 struct Written(Arc<Mutex<Vec<u8>>>);
 
@@ -303,7 +303,7 @@ impl Write for Written {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_slow_is_in_the_log_without_its_literals() {
+async fn slow_statements_are_logged_without_their_literals() {
     let log = Written::default();
     let writer = log.clone();
     tracing_subscriber::fmt()
@@ -321,7 +321,7 @@ async fn what_is_slow_is_in_the_log_without_its_literals() {
         .await
         .unwrap();
     app.exec_drop("SELECT SLEEP(?)", (0.4,)).await.unwrap();
-    // A line is written after the answer, and before the next one.
+    // A statement is logged after its response, but before the next statement's response.
     for _ in 0..2 {
         app.query_drop("SELECT 'quick'").await.unwrap();
     }
@@ -342,7 +342,7 @@ async fn what_is_slow_is_in_the_log_without_its_literals() {
         );
     }
     assert!(!text.contains("quick"));
-    // The others are samples, without their literals as well.
+    // The fast statements are logged as samples, also without their literals.
     let is_sample = |line: &&str| line.contains("sampled statement");
     let mut samples = text.lines().filter(is_sample);
     assert!(
@@ -352,7 +352,7 @@ async fn what_is_slow_is_in_the_log_without_its_literals() {
 }
 
 #[tokio::test]
-async fn what_sessions_hold_is_told() {
+async fn the_session_list_shows_which_sessions_hold_a_connection() {
     const LIMIT: Duration = Duration::from_secs(2);
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.transaction_time_max = Some(LIMIT));
@@ -397,7 +397,7 @@ async fn what_sessions_hold_is_told() {
     );
     let own = number(&looks);
     assert_eq!(held(&mut looks, own).await, (false, None));
-    // Whose transaction is ended holds nothing any more, although its client has said nothing.
+    // A transaction that times out releases its connection, even though its client has sent nothing.
     eventually("the connection is released", async || {
         held(&mut looks, open_id).await == (false, None)
     })
@@ -410,9 +410,9 @@ async fn what_sessions_hold_is_told() {
     assert_eq!(rows.len(), 1, "others are nobody's business: {rows:?}");
 }
 
-/// It takes nothing of a long answer, and does not go away either.
+/// The client neither reads its long response nor disconnects.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_read_its_answer_keeps_no_connection() {
+async fn a_client_that_does_not_read_releases_its_server_connection() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.threads = 1;
@@ -422,13 +422,13 @@ async fn who_does_not_read_its_answer_keeps_no_connection() {
     });
     let port = router.handle.local_address().port();
     let mut silent = RawClient::login(port, NEW, "caching_sha2_password");
-    // More than the buffers of all sockets on the way hold.
+    // A result larger than all socket buffers on the way.
     let long = b"\x03WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT REPEAT('x', 100000) FROM n";
     silent.write_packet(0, long);
     let mut other = router.connect().await;
     let answer: Option<u8> = other.query_first("SELECT 7").await.unwrap();
     assert_eq!(answer, Some(7));
-    // What it has not taken it gets no more.
+    // The client does not get the rest of the response.
     let (mut taken, mut buffer) = (0, vec![0; 1 << 20]);
     loop {
         match silent.stream.read(&mut buffer) {
@@ -439,9 +439,9 @@ async fn who_does_not_read_its_answer_keeps_no_connection() {
     assert!(taken < 90_000_000, "{taken}");
 }
 
-/// TLS and compression keep bytes that a close would wait for, and the router's own answers pass no relay.
+/// Also covers TLS and compression, whose buffered bytes would block a close, and the router's own responses.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_reads_nothing_loses_its_session() {
+async fn a_client_that_does_not_read_is_disconnected() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.tls = Some(server.tls(None));
@@ -466,7 +466,7 @@ async fn who_reads_nothing_loses_its_session() {
     let mut commands = Vec::new();
     put_packet(&mut commands, 0, b"\x03SHOW FULL PROCESSLIST");
     hasty.stream.set_write_timeout(Some(PATIENCE)).unwrap();
-    // The router may leave it before it has sent them all.
+    // The router may disconnect this client before it has sent all its commands.
     let _ = hasty.stream.write_all(&commands.repeat(50_000));
 
     let (mut other, until) = (router.connect().await, Instant::now() + 3 * PATIENCE);
@@ -480,18 +480,18 @@ async fn who_reads_nothing_loses_its_session() {
     }
 }
 
-/// Commands that come slowly are kept until they are whole: those of all clients together have a bound.
+/// Commands that arrive slowly are buffered until complete. One memory limit covers those of all clients.
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_of_all_clients_have_one_budget() {
+async fn partial_commands_of_all_clients_share_one_memory_limit() {
     let length = &u32::to_le_bytes(6 << 20)[..3];
     let server = Mysqld::start().await;
     one_budget(&server, NEW, &[length, &[0, 3]].concat()).await;
-    // In a frame of a compressed connection, of which nothing can be used before it is whole.
+    // The same in a compressed frame, which cannot be used until it is complete.
     let compressed = NEW.with(Capabilities::COMPRESS);
     one_budget(&server, compressed, &[length, &[0, 0, 0, 1]].concat()).await;
 }
 
-/// Beside a client that sends this and then five of six megabytes.
+/// Checks the memory limit while a slow client has sent `head` and five of its command's six megabytes.
 async fn one_budget(server: &Mysqld, capabilities: Capabilities, head: &[u8]) {
     const MEMORY_MAX: usize = 8 << 20;
     const MEMORY_EXHAUSTED: u16 = 9013;
@@ -504,7 +504,7 @@ async fn one_budget(server: &Mysqld, capabilities: Capabilities, head: &[u8]) {
     let mut other = router.connect().await;
     let long = format!("SELECT LENGTH('{}')", "x".repeat(5 << 20));
     let until = Instant::now() + PATIENCE;
-    // Until the router has read what the slow one sent.
+    // Repeat until the router has read the slow client's data.
     let refused = loop {
         let answer: Result<Option<u64>, _> = other.query_first(&long).await;
         match answer {
@@ -513,11 +513,11 @@ async fn one_budget(server: &Mysqld, capabilities: Capabilities, head: &[u8]) {
         }
         assert!(Instant::now() < until);
     };
-    // The client may have been writing still when it was refused.
+    // The client may still have been writing when it was refused, and then gets an I/O error instead.
     if let mysql_async::Error::Server(error) = refused {
         assert_eq!(error.code, MEMORY_EXHAUSTED, "{error}");
     }
-    // Short ones need nothing of it, and what the slow one held others have after it.
+    // Short commands need none of the budget, and the slow client's memory is freed when it disconnects.
     let mut other = router.connect().await;
     let answer: Option<u8> = other.query_first("SELECT 7").await.unwrap();
     assert_eq!(answer, Some(7));
@@ -533,9 +533,9 @@ async fn one_budget(server: &Mysqld, capabilities: Capabilities, head: &[u8]) {
     }
 }
 
-/// Each of them is short: together they count all the same.
+/// Each command is short, but together they count against the memory limit.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_kept_of_short_commands_is_in_the_budget() {
+async fn prepared_statements_and_long_data_count_against_the_memory_limit() {
     const MEMORY_MAX: usize = 1 << 20;
     const MEMORY_EXHAUSTED: u16 = 9013;
     let server = Mysqld::start().await;
@@ -552,19 +552,19 @@ async fn what_is_kept_of_short_commands_is_in_the_budget() {
     let kept = refused.expect("all were kept");
     assert!((room / 2..room + 4).contains(&kept), "{kept}");
     assert_eq!(prepare(&mut client), Some(MEMORY_EXHAUSTED));
-    // One less makes room for one.
+    // Closing one statement makes room for one more.
     client.write_packet(0, b"\x19\x01\0\0\0");
     assert_eq!(prepare(&mut client), None);
     assert_eq!(prepare(&mut client), Some(MEMORY_EXHAUSTED));
 
-    // Pieces of a parameter: the client is told by the end of its session.
+    // Long data has no response, so the router closes the session when it exceeds the limit.
     let mut piece = b"\x18\x02\0\0\0\0\0".to_vec();
     piece.extend_from_slice(&[b'x'; 20 << 10]);
     for _ in 0..4 {
         client.write_packet(0, &piece);
     }
     let mut rest = Vec::new();
-    // A reset, where pieces were not read.
+    // The read may fail with a connection reset, if the router left some long data unread.
     let _ = client.stream.read_to_end(&mut rest);
     let mut other = router.connect().await;
     let answer: Option<u8> = other.query_first("SELECT 7").await.unwrap();

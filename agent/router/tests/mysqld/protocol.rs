@@ -25,7 +25,7 @@ fn value(client: &mut RawClient, capabilities: Capabilities, sql: &str) -> Optio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_and_new_clients() {
+async fn clients_with_old_and_new_capabilities_and_auth_plugins_work() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let port = router.handle.local_address().port();
@@ -42,7 +42,7 @@ async fn old_and_new_clients() {
             value(&mut client, capabilities, "SELECT DATABASE()").as_deref(),
             Some("shop")
         );
-        // The OK of a SET carries reports that old clients must not get.
+        // The OK of a SET carries session state changes, which old clients must not get.
         let (summary, wire) = client.query("SET time_zone = '+01:00'");
         assert_eq!(summary.error, None);
         assert_eq!(wire.len() > 11, capabilities != OLD, "{wire:?}");
@@ -70,7 +70,7 @@ async fn old_and_new_clients() {
     }
 }
 
-/// Commands of one packet each, those that are refused among them.
+/// Sends commands of one packet each, including some that the router refuses.
 fn simple_commands(client: &mut RawClient) {
     let statistics = client.command(CommandByte::STATISTICS, b"", Answer::Text).1;
     assert!(statistics[HEADER_LENGTH..].starts_with(b"Uptime: "));
@@ -154,7 +154,7 @@ fn long_data(client: &mut RawClient, capabilities: Capabilities) {
             &[&[CommandByte::STMT_SEND_LONG_DATA.0], id, &[0, 0], piece].concat(),
         );
     }
-    // A client with attributes sends how many values there are, and names, here an empty one.
+    // A client with query attributes also sends the number of values, and their names: here an empty one.
     let (count, name): (&[u8], &[u8]) = match capabilities.contains(Capabilities::QUERY_ATTRIBUTES)
     {
         true => (&[1], &[0]),
@@ -204,7 +204,7 @@ async fn misbehaving_clients_harm_nobody_else() {
     rude.write_packet(1, b"GET / HTTP/1.1");
     assert_eq!(error(&mut rude), 1835);
 
-    // Leaves while its answer is under way: the connection must not come back to the pool.
+    // The client disconnects during its response. Its server connection must not return to the pool.
     let mut leaver = RawClient::login(port, NEW, "caching_sha2_password");
     let mut wire = Vec::new();
     put_packet(&mut wire, 0, b"\x03SELECT REPEAT('x', 30000000)");
@@ -223,9 +223,9 @@ async fn misbehaving_clients_harm_nobody_else() {
     assert_eq!(value(&mut good, NEW, "SELECT 42").as_deref(), Some("42"));
 }
 
-/// A session that switched them off is spared them on every connection, and nobody else is.
+/// A session that turned column definitions off gets none on any connection. Other sessions still get them.
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_columns_are_off_for_one_session() {
+async fn resultset_metadata_none_affects_only_its_own_session() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 1);
     let port = router.handle.local_address().port();
@@ -241,7 +241,7 @@ async fn definitions_of_columns_are_off_for_one_session() {
     };
     sparing.query("SET resultset_metadata = NONE");
     for id in ["1", "2"] {
-        // The other one's turn on the connection: what this one left there is asked for first, and answered without them.
+        // Before the other session uses the connection, the router reads this one's insert id, with no column metadata.
         sparing.query("INSERT INTO product (name) VALUES ('chair')");
         assert_eq!(names(&mut other), [b"seven"]);
         let last = value(&mut sparing, able, "SELECT LAST_INSERT_ID()");
@@ -255,7 +255,7 @@ async fn definitions_of_columns_are_off_for_one_session() {
 }
 
 #[tokio::test]
-async fn tls_and_the_audit_log() {
+async fn required_tls_is_enforced_and_the_audit_log_is_written() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.tls = Some(server.tls(None));
@@ -280,9 +280,9 @@ async fn tls_and_the_audit_log() {
     crate::audit::check(&server).await;
 }
 
-/// With several statements in one text allowed, other connections serve the session.
+/// While multi-statement queries are enabled, the session uses a different server connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_with_two_connections_looks_back_to_the_last_statement() {
+async fn last_insert_id_follows_a_session_across_two_connections() {
     const SEVERAL_ON: &[u8] = &[0, 0];
     const SEVERAL_OFF: &[u8] = &[1, 0];
     const DIAGNOSTICS_LOST: u16 = 9009;
@@ -299,7 +299,7 @@ async fn a_session_with_two_connections_looks_back_to_the_last_statement() {
         client.query(insert);
         client.command(CommandByte::SET_OPTION, SEVERAL_OFF, Answer::Rows);
         if last == 4 {
-            // It takes the older one.
+            // The other session takes the older of the two connections.
             assert_eq!(value(&mut other, NEW, ID).as_deref(), Some("0"));
         }
         let rows = client.query("SELECT ROW_COUNT()").0;

@@ -11,7 +11,7 @@ use vt_wire::handshake::{AuthPacket, Greeting, HandshakeResponse};
 use vt_wire::packet::{HEADER_LENGTH, put_packet, whole};
 use vt_wire::scanner::{Answer, ResponseScanner, Summary};
 
-/// A router that does not answer for so long hangs.
+/// The read timeout. A router that does not respond for this long is considered to hang.
 const READ_TIME_MAX: Duration = Duration::from_secs(20);
 
 pub const OLD: Capabilities = Capabilities::PROTOCOL_41
@@ -24,7 +24,7 @@ pub const NEW: Capabilities = OLD
     .with(Capabilities::DEPRECATE_EOF)
     .with(Capabilities::SESSION_TRACK);
 
-/// As the drivers of MySQL itself.
+/// The capabilities of MySQL's own drivers.
 pub const NEWEST: Capabilities = NEW
     .with(Capabilities::LOCAL_FILES)
     .with(Capabilities::QUERY_ATTRIBUTES);
@@ -147,7 +147,7 @@ impl RawClient {
         let (prepared, wire) =
             self.command(CommandByte::STMT_PREPARE, sql.as_bytes(), Answer::Prepare);
         assert_eq!(prepared.error, None, "{sql}");
-        // No cursor, once, no NULL among at most eight values, and their types follow.
+        // No cursor, one iteration, no NULL among at most eight values, and their types follow.
         let mut execute = [&wire[HEADER_LENGTH + 1..][..4], &[0, 1, 0, 0, 0, 0, 1]].concat();
         execute.extend(BLOB.repeat(values.len()));
         for value in values {

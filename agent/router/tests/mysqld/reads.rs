@@ -15,7 +15,7 @@ use vt_wire::session_track::{SessionChange, SessionChanges};
 use crate::raw::{NEW, RawClient};
 use crate::server::{Mysqld, TestRouter, code, snapshot};
 
-/// Longer than a replica of an idle machine needs for a row.
+/// Longer than a replica on an idle machine needs to apply a row.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Pair {
@@ -50,13 +50,13 @@ async fn connect(router: &TestRouter, database: &str) -> Conn {
 const INSERT: &str = "INSERT INTO product (name) VALUES ('own')";
 const WHO: &str = "SELECT COUNT(*), @@port FROM product";
 
-/// How many rows there are, and who says so.
+/// The row count, and the port of the server that answered.
 async fn read(app: &mut Conn) -> (u32, u16) {
     app.query_first(WHO).await.unwrap().unwrap()
 }
 
 #[tokio::test]
-async fn what_reads_alone_is_answered_by_a_replica_and_all_else_by_the_primary() {
+async fn plain_reads_go_to_a_replica_and_everything_else_to_the_primary() {
     let pair = Pair::start().await;
     let (primary, replica) = (pair.primary.port, pair.replica.port);
     let router = pair.router(PATIENCE);
@@ -88,13 +88,13 @@ async fn what_reads_alone_is_answered_by_a_replica_and_all_else_by_the_primary()
         .await
         .unwrap();
     assert_eq!(port, Some(primary));
-    // Locks are where sessions got them.
+    // Lock functions run on the primary, where sessions take their locks.
     let mut locker = connect(&router, "shop").await;
     let lock = "SELECT GET_LOCK('a', 0)";
     locker.query_drop(lock).await.unwrap();
     let is_free: Option<u8> = app.query_first("SELECT IS_FREE_LOCK('a')").await.unwrap();
     assert_eq!(is_free, Some(0));
-    // A warning is asked for where it arose.
+    // SHOW WARNINGS goes to the server that raised the warning.
     app.query_drop("SELECT 1 / 0, @@port").await.unwrap();
     let warnings: Vec<(String, u16, String)> = app.query("SHOW WARNINGS").await.unwrap();
     assert_eq!(warnings.first().map(|warning| warning.1), Some(1365));
@@ -113,7 +113,7 @@ async fn what_reads_alone_is_answered_by_a_replica_and_all_else_by_the_primary()
 }
 
 #[tokio::test]
-async fn what_a_replica_has_not_in_time_the_primary_answers() {
+async fn the_primary_answers_a_read_if_the_replica_lacks_the_sessions_write() {
     let pair = Pair::start().await;
     let (primary, replica) = (pair.primary.port, pair.replica.port);
     let router = pair.router(Duration::from_millis(20));
@@ -140,10 +140,10 @@ async fn what_a_replica_has_not_in_time_the_primary_answers() {
     );
     let mut stranger = connect(&router, "shop@split").await;
     assert_eq!(read(&mut stranger).await, (0, replica), "it wrote nothing");
-    // The same where a session reads from replicas by name; what it keeps there, nobody else has.
+    // A session on `shop@replica` falls back to the primary too.
     app.query_drop("USE `shop@replica`").await.unwrap();
     assert_eq!(read(&mut app).await, (1, primary));
-    // The primary does nothing else in its place.
+    // Only plain reads fall back to the primary.
     for (statement, expected) in [
         ("BEGIN", 9011),
         ("SELECT COUNT(*) INTO @rows FROM product", 9011),
@@ -156,7 +156,7 @@ async fn what_a_replica_has_not_in_time_the_primary_answers() {
     }
     app.query_drop("USE `shop@rdonly`").await.unwrap();
     assert_eq!(code(app.query_drop(WHO).await), 9007, "there is none");
-    // What a session keeps on a replica that has not its own write yet: neither the replica nor the primary may answer.
+    // A session with state on a replica that lacks its write gets an error: neither server may answer.
     let mut bound = connect(&router, "shop").await;
     bound.query_drop(INSERT).await.unwrap();
     for statement in ["USE `shop@replica`", "SET @kept = 1"] {
@@ -181,7 +181,7 @@ async fn what_a_replica_has_not_in_time_the_primary_answers() {
 }
 
 #[tokio::test]
-async fn what_the_router_would_do_is_told_without_doing_it() {
+async fn vexplain_shows_the_routing_without_running_the_statement() {
     let primary = Mysqld::start_logging().await;
     let router = TestRouter::start(&primary, |_| {});
     let mut app = connect(&router, "shop@split").await;
@@ -248,7 +248,7 @@ async fn what_the_router_would_do_is_told_without_doing_it() {
 }
 
 #[tokio::test]
-async fn a_replica_that_is_lost_is_not_missed() {
+async fn reads_go_to_the_primary_when_the_replica_is_lost() {
     let mut pair = Pair::start().await;
     let router = pair.router(PATIENCE);
     let mut app = connect(&router, "shop@split").await;
@@ -263,13 +263,13 @@ async fn a_replica_that_is_lost_is_not_missed() {
     assert_eq!(read(&mut app).await, (1, pair.primary.port));
 }
 
-/// With each new primary the replicas stop for a moment, and one of them becomes it.
+/// At each change of primary the replicas stop serving briefly, and one of them becomes the primary.
 #[tokio::test]
-async fn reads_go_on_at_a_replica_that_stops_for_a_moment_and_becomes_primary() {
+async fn a_read_continues_on_a_replica_that_pauses_and_becomes_primary() {
     let pair = Pair::start().await;
     let router = pair.router(PATIENCE);
     let mut app = connect(&router, "shop@replica").await;
-    // In a transaction nothing is repeated.
+    // Use a transaction, in which the router never retries a statement.
     app.query_drop("START TRANSACTION READ ONLY").await.unwrap();
     let news = async {
         pair.replica.wait_for_running("SLEEP", 1).await;
@@ -284,9 +284,9 @@ async fn reads_go_on_at_a_replica_that_stops_for_a_moment_and_becomes_primary() 
     app.query_drop("COMMIT").await.unwrap();
 }
 
-/// Two that have the same; one of them is near.
+/// Two replicas have the same data, and one of them is in the router's cell.
 #[tokio::test]
-async fn a_session_reads_in_its_own_cell_from_one_that_does_not_lag() {
+async fn a_session_prefers_a_replica_in_its_own_cell_unless_it_lags() {
     let pair = Pair::start().await;
     let other = Mysqld::start_logging().await;
     other.follow(&pair.primary).await;
@@ -312,7 +312,7 @@ async fn a_session_reads_in_its_own_cell_from_one_that_does_not_lag() {
     }
     publish(5, Some(1_000));
     assert_eq!(read(&mut app).await.1, other.port, "it comes back");
-    // A session may want more or less than the router is configured for.
+    // A session may set a higher or lower lag limit than the router's.
     const LAG: &str = "SELECT @@vitrail_replica_lag_max_ms";
     let shown: Option<u64> = app.query_first(LAG).await.unwrap();
     assert_eq!(shown, Some(1_000));
@@ -334,9 +334,9 @@ async fn a_session_reads_in_its_own_cell_from_one_that_does_not_lag() {
     assert_eq!(read(&mut app).await.1, other.port);
 }
 
-/// Sessions that come while others read go where less is under way.
+/// While other sessions are reading, a new session goes to the replica with the least load.
 #[tokio::test]
-async fn sessions_go_where_the_least_is_under_way() {
+async fn new_sessions_go_to_the_least_busy_replica() {
     let pair = Pair::start().await;
     let other = Mysqld::start_logging().await;
     other.follow(&pair.primary).await;
@@ -410,7 +410,7 @@ async fn a_position_is_never_ahead_of_the_reads(pair: &Pair, late: &Mysqld, rout
 }
 
 #[tokio::test]
-async fn clients_are_told_gtids_if_they_ask() {
+async fn clients_get_gtids_only_if_they_enable_session_track_gtids() {
     let primary = Mysqld::start_logging().await;
     let router = TestRouter::start(&primary, |_| {});
     let port = router.handle.local_address().port();
@@ -434,9 +434,9 @@ async fn clients_are_told_gtids_if_they_ask() {
     }
 }
 
-/// What a session has chosen to be told goes with its connection, as all that only the connection knows.
+/// A session's `session_track_system_variables` is lost with its connection, like all state that only that holds.
 #[tokio::test]
-async fn who_loses_its_connection_is_told_what_everybody_is() {
+async fn a_lost_connection_resets_the_tracked_variables_to_the_default() {
     const SESSION_STATE_LOST: u16 = 9003;
     let primary = Mysqld::start().await;
     let router = TestRouter::start(&primary, |_| {});
@@ -457,9 +457,9 @@ async fn who_loses_its_connection_is_told_what_everybody_is() {
     assert_eq!(told(&mut app), 0);
 }
 
-/// Whether the router waits in between for what the session wrote, nobody sees.
+/// Clients must not notice it when the router waits for the session's writes between two statements.
 #[tokio::test]
-async fn what_a_read_leaves_to_ask_for_stays() {
+async fn found_rows_and_warnings_of_a_replica_read_stay_available() {
     let pair = Pair::start().await;
     let router = pair.router(PATIENCE);
     for database in ["shop@replica", "shop@split"] {
@@ -471,7 +471,7 @@ async fn what_a_read_leaves_to_ask_for_stays() {
         app.query_drop("SELECT * FROM product LIMIT 3")
             .await
             .unwrap();
-        // What the replica has is remembered for a second.
+        // The router caches the replica's position for one second.
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let rows: Option<i64> = app.query_first("SELECT FOUND_ROWS()").await.unwrap();
         assert_eq!(rows, Some(3), "{database}");
@@ -485,9 +485,9 @@ async fn what_a_read_leaves_to_ask_for_stays() {
     }
 }
 
-/// However the statement before names its tables, and whatever the router itself was told since.
+/// This holds however the previous statement names its tables, and whatever the router answered itself since.
 #[tokio::test]
-async fn counts_are_asked_for_where_the_last_statement_ran() {
+async fn row_counts_come_from_the_server_that_ran_the_last_statement() {
     const FOUND: &str = "SELECT FOUND_ROWS()";
     const CHANGED: &str = "SELECT ROW_COUNT()";
     let pair = Pair::start().await;
@@ -519,7 +519,7 @@ async fn counts_are_asked_for_where_the_last_statement_ran() {
 }
 
 #[tokio::test]
-async fn a_split_session_knows_what_it_did_before() {
+async fn a_split_session_keeps_its_last_insert_id_and_row_counts() {
     let pair = Pair::start().await;
     let router = pair.router(Duration::from_millis(50));
     let mut app = connect(&router, "shop@split").await;

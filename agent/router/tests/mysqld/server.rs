@@ -34,7 +34,7 @@ impl Deref for Mysqld {
 }
 
 const NO_BINARY_LOG: &[&str] = &["--skip-log-bin"];
-/// What a source and a replica need.
+/// The mysqld options that a replication source and a replica need.
 const BINARY_LOG: &[&str] = &[
     "--log-bin=binlog",
     "--gtid-mode=ON",
@@ -46,7 +46,7 @@ impl Mysqld {
         Self::start_with(NO_BINARY_LOG).await
     }
 
-    /// One that can be a source or a replica.
+    /// Starts a server with a binary log, so that it can be a source or a replica.
     pub async fn start_logging() -> Self {
         Self::start_with(BINARY_LOG).await
     }
@@ -81,12 +81,12 @@ impl Mysqld {
         }
     }
 
-    /// As root, past the router.
+    /// Connects as root, bypassing the router.
     pub async fn admin(&self) -> Conn {
         self.root().await.unwrap()
     }
 
-    /// Lets the routers' user `app` in without a router, as [`crate::raw::RawClient`] enters.
+    /// Creates the router's user `app` on the server, so that a [`crate::raw::RawClient`] can log in directly.
     pub async fn admit_app(&self) {
         let mut admin = self.admin().await;
         for sql in [
@@ -95,7 +95,7 @@ impl Mysqld {
         ] {
             admin.query_drop(sql).await.unwrap();
         }
-        // Over an encrypted connection once: from then on the server knows the password's digest.
+        // Log in once over TLS, so that the server caches the password's digest.
         let tls = SslOpts::default()
             .with_danger_accept_invalid_certs(true)
             .with_danger_skip_domain_validation(true);
@@ -108,18 +108,18 @@ impl Mysqld {
         Conn::new(known).await.unwrap().disconnect().await.unwrap();
     }
 
-    /// Takes from the routers all their connections to this server.
+    /// Kills all connections of the router's account on this server.
     pub async fn kill_sessions_of_the_router(&self) {
         let mut admin = self.admin().await;
         let all = "SELECT id FROM information_schema.processlist WHERE user = 'router'";
         let all: Vec<u64> = admin.query(all).await.unwrap();
         for id in all {
-            // One may be gone already.
+            // The connection may have ended already.
             let _ = admin.query_drop(format!("KILL {id}")).await;
         }
     }
 
-    /// Waits until so many statements run on it that have `part` in their state and text, which stand with a space between them.
+    /// Waits until `wanted` statements run whose state and SQL, joined by a space, contain `part`.
     pub async fn wait_for_running(&self, part: &str, wanted: usize) {
         let mut admin = self.admin().await;
         let waited = eventually(part, async || {
@@ -141,7 +141,7 @@ impl Mysqld {
         }
     }
 
-    /// The certificate and key that the server made for itself; with these CAs of clients.
+    /// A TLS configuration with the server's auto-generated certificate and key, and the given CAs for clients.
     pub fn tls(&self, clients: Option<ClientCa>) -> Tls {
         let data = self.data();
         let certificate = CertificateDer::from_pem_file(data.join("server-cert.pem")).unwrap();
@@ -149,18 +149,18 @@ impl Mysqld {
         Tls::new(vec![certificate], key, clients).unwrap()
     }
 
-    /// Ends it without a word, as a crash does.
+    /// Kills the server, as a crash would.
     pub fn kill(&mut self) {
         self.0.kill();
     }
 
-    /// Lets it hang: what it was sent stays, and nobody gets a reset.
+    /// Stops the server with SIGSTOP, so that it hangs without resetting its connections.
     pub fn freeze(&self) {
         let pid = nix::unistd::Pid::from_raw(self.pid().try_into().unwrap());
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
     }
 
-    /// Starts it again after [`Self::kill`].
+    /// Starts the server again after [`Self::kill`].
     pub async fn restart(&mut self) {
         self.0.restart().await.unwrap();
     }
@@ -225,13 +225,13 @@ pub fn snapshot(
     }
 }
 
-/// A user as the coordinators keep it: rights by keyspace.
+/// A user as the coordinators store it, with rights by keyspace.
 pub struct KeptUser<'a> {
     pub name: &'a str,
     pub grants: &'a [(&'a str, &'a str)],
     pub connections_max: Option<u32>,
     pub statements_per_second_max: Option<u32>,
-    /// As `vtctl user certificate` takes it.
+    /// The required client certificate, in the form that `vtctl user certificate` takes.
     pub certificate: Option<&'a str>,
 }
 
@@ -282,7 +282,7 @@ impl TestRouter {
         }
     }
 
-    /// The coordinators keep these users from now on, each with the password `secret`, and no others.
+    /// Publishes a snapshot whose only users are these, each with the password `secret`.
     pub fn keep(&self, users: &[KeptUser<'_>]) {
         let mut snapshot = (*self.topology.load()).clone();
         snapshot.version.revision = Revision(snapshot.version.revision.0 + 1);

@@ -17,7 +17,7 @@ async fn one<T: mysql_async::prelude::FromValue + Send + 'static>(
 }
 
 #[tokio::test]
-async fn statements_of_all_kinds() {
+async fn common_kinds_of_statement_work_through_the_router() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut app = router.connect().await;
@@ -59,7 +59,7 @@ async fn statements_of_all_kinds() {
 }
 
 #[tokio::test]
-async fn names_and_refusals() {
+async fn unknown_names_and_unsupported_statements_return_errors() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let mut app = router.connect().await;
@@ -74,7 +74,7 @@ async fn names_and_refusals() {
     ] {
         assert_eq!(code(app.query_drop(refused).await), 1235);
     }
-    // As dumps begin.
+    // Dumps begin with this statement.
     let there =
         "CREATE DATABASE /*!32312 IF NOT EXISTS*/ `shop` /*!40100 DEFAULT CHARACTER SET utf8mb4 */";
     app.query_drop(there).await.unwrap();
@@ -129,7 +129,7 @@ async fn names_and_refusals() {
 }
 
 #[tokio::test]
-async fn two_sessions_on_one_connection() {
+async fn two_sessions_on_one_connection_keep_their_own_state() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.pool.connections = 1;
@@ -161,7 +161,7 @@ async fn two_sessions_on_one_connection() {
         assert_eq!(one::<String>(&mut other, state).await, fresh);
         assert!(fresh.ends_with("|0"), "{fresh}");
     }
-    // An explicit id is in the OK, and yet is not the LAST_INSERT_ID().
+    // An explicit id appears in the OK packet, but does not change LAST_INSERT_ID().
     one_app
         .query_drop("INSERT INTO product (id, name) VALUES (50, 'b')")
         .await
@@ -169,7 +169,7 @@ async fn two_sessions_on_one_connection() {
     assert_eq!(one::<String>(&mut other, state).await, fresh);
     assert_eq!(one::<u64>(&mut one_app, "SELECT LAST_INSERT_ID()").await, 1);
 
-    // The connection is anybody's again only when the session is over.
+    // A user variable pins the connection, so other sessions cannot use it until this session ends.
     one_app.query_drop("SET @mine = 5").await.unwrap();
     assert_eq!(code(other.query_drop("SELECT 1").await), 9006);
     assert_eq!(one::<i32>(&mut one_app, "SELECT @mine").await, 5);
@@ -184,9 +184,9 @@ async fn two_sessions_on_one_connection() {
     assert_eq!(one::<String>(&mut other, state).await, fresh);
 }
 
-/// Servers do not say by themselves to which collation SET NAMES leads.
+/// By default, servers do not report the collation that SET NAMES selects.
 #[tokio::test]
-async fn a_collation_belongs_to_its_session() {
+async fn each_session_keeps_its_own_collation() {
     const STATE: &str =
         "SELECT CONCAT_WS('|', @@character_set_client, @@collation_connection, 'a' = 'A')";
     let server = Mysqld::start().await;
@@ -240,10 +240,10 @@ async fn a_collation_belongs_to_its_session() {
     assert_eq!(own, "utf8mb4|utf8mb4_bin|0");
 }
 
-/// Sixty ask for one connection that each needs for 50 ms, and none may wait for longer than 200 ms. How soon the router knows how fast it
-/// goes depends on the machine.
+/// Sixty sessions each need the only connection for 50 ms, and may wait at most 200 ms. How soon the router has learned
+/// the pool's throughput depends on the machine.
 #[tokio::test]
-async fn who_would_wait_in_vain_is_told_at_once() {
+async fn a_statement_that_would_time_out_in_the_pool_queue_is_refused_at_once() {
     const LIMIT: Duration = Duration::from_secs(60);
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
@@ -297,7 +297,7 @@ async fn warnings_and_counts_belong_to_their_session() {
 }
 
 #[tokio::test]
-async fn what_was_to_be_asked_for_goes_with_its_connection_and_that_is_told() {
+async fn asking_for_diagnostics_of_a_lost_connection_is_an_error() {
     const DIAGNOSTICS_LOST: u16 = 9009;
     const SESSION_STATE_LOST: u16 = 9003;
     let server = Mysqld::start().await;
@@ -317,7 +317,7 @@ async fn what_was_to_be_asked_for_goes_with_its_connection_and_that_is_told() {
         app.query_drop(before).await.unwrap();
         server.kill_sessions_of_the_router().await;
         assert_eq!(code(app.query_drop(asked).await), expected, "{asked}");
-        // Told once; nothing of it is left.
+        // The error is reported only once. Afterwards there are no warnings.
         let warnings: Vec<(String, u16, String)> = app.query("SHOW WARNINGS").await.unwrap();
         assert_eq!(warnings, []);
         app.query_drop("SELECT 1/0").await.unwrap();
@@ -327,16 +327,16 @@ async fn what_was_to_be_asked_for_goes_with_its_connection_and_that_is_told() {
     app.query_drop("INSERT INTO product (name) VALUES ('chair')")
         .await
         .unwrap();
-    // Who selects a database has nothing to ask for any more, as on a server.
+    // USE clears the warnings, as in MySQL.
     app.query_drop("SELECT 1/0").await.unwrap();
     app.query_drop("USE information_schema").await.unwrap();
     let warnings: Vec<(String, u16, String)> = app.query("SHOW WARNINGS").await.unwrap();
     assert_eq!(warnings, []);
 }
 
-/// Who rolls back after an error gets what it wants; what else is gone is the next statement's to hear.
+/// A ROLLBACK after the error succeeds. The next statement then reports the lost session state.
 #[tokio::test]
-async fn a_rollback_of_nothing_is_no_error() {
+async fn rollback_of_a_lost_transaction_succeeds() {
     const TRANSACTION_LOST: u16 = 9002;
     const SESSION_STATE_LOST: u16 = 9003;
     let server = Mysqld::start().await;
@@ -357,9 +357,9 @@ async fn a_rollback_of_nothing_is_no_error() {
     assert_eq!(one::<i32>(&mut app, "SELECT 7").await, 7);
 }
 
-/// Or what follows would be committed one by one.
+/// Otherwise the statements after a lost connection would each be committed.
 #[tokio::test]
-async fn autocommit_stays_off_for_a_client_that_is_not_told_of_it() {
+async fn autocommit_stays_off_for_a_client_that_does_not_track_it() {
     const SESSION_STATE_LOST: u16 = 9003;
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
@@ -378,9 +378,9 @@ async fn autocommit_stays_off_for_a_client_that_is_not_told_of_it() {
     }
 }
 
-/// The router agrees itself to a ROLLBACK of what is gone; what else the client asks for by it, a server has to do.
+/// The router itself answers a plain ROLLBACK of a lost transaction. A server must run CHAIN and further statements.
 #[tokio::test]
-async fn what_comes_with_a_rollback_of_nothing_is_done() {
+async fn chain_and_further_statements_run_after_rollback_of_a_lost_transaction() {
     const TRANSACTION_LOST: u16 = 9002;
     const SESSION_STATE_LOST: u16 = 9003;
     const INSERT: &str = "INSERT INTO product (name) VALUES ('chair')";
@@ -400,7 +400,7 @@ async fn what_comes_with_a_rollback_of_nothing_is_done() {
             app.query_drop(statement).await.unwrap();
         }
         server.kill_sessions_of_the_router().await;
-        // The first finds out, and begins no other transaction either.
+        // The first statement discovers the lost connection, and does not begin a new transaction.
         for sql in ["ROLLBACK AND CHAIN", INSERT] {
             assert_eq!(code(app.query_drop(sql).await), TRANSACTION_LOST);
         }
@@ -414,7 +414,7 @@ async fn what_comes_with_a_rollback_of_nothing_is_done() {
         let found = one::<i32>(&mut app, count).await;
         assert_eq!(found, rows, "{before}; {rollback}");
     }
-    // Where no server is asked, no transaction begins, and what follows is not committed one by one.
+    // If ROLLBACK AND CHAIN reaches no server, later statements keep failing instead of running with autocommit.
     for statement in ["SET @kept = 1", "BEGIN", INSERT] {
         app.query_drop(statement).await.unwrap();
     }
@@ -433,7 +433,7 @@ async fn what_comes_with_a_rollback_of_nothing_is_done() {
 }
 
 #[tokio::test]
-async fn what_the_next_transaction_shall_be_waits_for_it() {
+async fn set_transaction_applies_only_to_its_sessions_next_transaction() {
     const READ_ONLY_TRANSACTION: u16 = 1792;
     const INSERT: &str = "INSERT INTO product (name) VALUES ('chair')";
     let server = Mysqld::start().await;
@@ -449,14 +449,14 @@ async fn what_the_next_transaction_shall_be_waits_for_it() {
         ("DROP TABLE", true),
     ] {
         assert_eq!(app.query_drop(statement).await.is_err(), fails);
-        // Nobody else's transaction becomes what this one's shall be.
+        // The connection is pinned, so that no other session's transaction gets this SET TRANSACTION.
         assert_eq!(code(other.query_drop("BEGIN").await), 9006, "{statement}");
     }
     app.query_drop("BEGIN").await.unwrap();
     let refused = code(app.query_drop(INSERT).await);
     assert_eq!(refused, READ_ONLY_TRANSACTION);
     app.query_drop("ROLLBACK").await.unwrap();
-    // The one after it is as any other, and the connection is anybody's.
+    // The following transaction is read-write again, and the connection is back in the pool.
     for session in [&mut app, &mut other] {
         for statement in ["BEGIN", INSERT, "COMMIT"] {
             session.query_drop(statement).await.unwrap();
@@ -465,7 +465,7 @@ async fn what_the_next_transaction_shall_be_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_is_forgotten_is_rolled_back() {
+async fn an_idle_transaction_is_rolled_back_at_the_time_limit() {
     const OUTCOME_UNKNOWN: u16 = 9001;
     const TRANSACTION_TOO_LONG: u16 = 9012;
     const SESSION_STATE_LOST: u16 = 9003;
@@ -485,7 +485,7 @@ async fn a_transaction_that_is_forgotten_is_rolled_back() {
     for statement in ["SET @mine = 7", "BEGIN", "UPDATE product SET amount = 4"] {
         forgetful.query_drop(statement).await.unwrap();
     }
-    // Waits for the row, and gets it without the forgetful one's doing anything.
+    // This waits for the row lock, and gets it although the idle session sends nothing.
     other
         .query_drop("UPDATE product SET amount = amount + 10")
         .await
@@ -496,11 +496,11 @@ async fn a_transaction_that_is_forgotten_is_rolled_back() {
             TRANSACTION_TOO_LONG
         );
     }
-    // That one had ended with an error, and a commit before it.
+    // This transaction's last statement was failed DDL, which had committed implicitly.
     let outcome = unsure.query_drop("COMMIT").await;
     assert_eq!(code(outcome), OUTCOME_UNKNOWN);
     forgetful.query_drop("ROLLBACK").await.unwrap();
-    // What the connection alone held is gone, and that is told as well.
+    // The user variable was lost with the connection, which is reported too.
     assert_eq!(
         code(forgetful.query_drop("SELECT @mine").await),
         SESSION_STATE_LOST
@@ -542,7 +542,7 @@ async fn transactions_keep_their_connection() {
     writer.query_drop("COMMIT").await.unwrap();
     assert_eq!(one::<i32>(&mut reader, count).await, 1);
 
-    // A client that leaves in the middle leaves nothing behind: neither rows nor locks.
+    // A client that disconnects inside a transaction leaves neither rows nor locks behind.
     writer
         .query_drop("UPDATE product SET amount = 9")
         .await
@@ -563,7 +563,7 @@ async fn transactions_keep_their_connection() {
 }
 
 #[tokio::test]
-async fn prepared_statements_follow_their_session() {
+async fn prepared_statements_survive_resets_of_a_shared_connection() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 1);
     let (mut one_app, mut other) = (router.connect().await, router.connect().await);
@@ -579,7 +579,7 @@ async fn prepared_statements_follow_their_session() {
         one_app.exec_drop(&insert, ("a", amount)).await.unwrap();
         let names: Vec<String> = other.exec(&select, (amount, "b")).await.unwrap();
         assert_eq!(names, ["a"]);
-        // Sets differ, so the connection is reset in between and forgets all statements.
+        // The sessions' settings differ, so the connection is reset in between and loses all prepared statements.
         other
             .query_drop(format!("SET max_execution_time = {}", 1000 + amount))
             .await

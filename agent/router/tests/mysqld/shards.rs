@@ -20,7 +20,7 @@ use crate::server::{Mysqld, TestRouter, code};
 
 const ROWS: &str =
     "INSERT INTO product VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (4, 'd', 4), (6, 'f', 6)";
-/// Longer than any test runs.
+/// The rest of a SELECT that sleeps for longer than any test runs.
 const SLEEPS: &str = "id, SLEEP(600) FROM product";
 
 struct Bed {
@@ -69,7 +69,7 @@ impl Bed {
         bed
     }
 
-    /// Each statement has the same rows, counts or error in both keyspaces.
+    /// Asserts that each statement returns the same rows, counts or error in both keyspaces.
     async fn same(&mut self, all: &[&str]) {
         for sql in all {
             let mut seen = Vec::new();
@@ -122,7 +122,7 @@ fn metric(router: &TestRouter, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn shards_answer_as_one_server() {
+async fn a_sharded_keyspace_returns_the_same_results_as_one_server() {
     let mut bed = Bed::start().await;
     counts_and_warnings(&mut bed).await;
     names_and_sizes(&mut bed).await;
@@ -137,7 +137,7 @@ async fn shards_answer_as_one_server() {
 }
 
 #[tokio::test]
-async fn limits_and_errors_reach_every_server() {
+async fn interrupts_limits_and_failures_take_effect_on_all_shards() {
     let mut bed = Bed::start().await;
     interrupts(&mut bed).await;
     failed_statements_leave_nothing(&mut bed).await;
@@ -148,7 +148,7 @@ async fn limits_and_errors_reach_every_server() {
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
-async fn values_arrive_unchanged() {
+async fn values_pass_through_a_sharded_keyspace_unchanged() {
     let mut bed = Bed::start().await;
     values::ignore_the_select_limit_of_any_session(&mut bed).await;
     values::arrive_unchanged(&mut bed).await;
@@ -166,7 +166,7 @@ async fn a_commit_checks_every_participant_first() {
 }
 
 #[tokio::test]
-async fn rules_and_sequences_hold_in_any_keyspace() {
+async fn shard_targets_routing_rules_and_sequences_work_in_any_keyspace() {
     let mut bed = Bed::start().await;
     targets::choose_shards(&mut bed).await;
     targets::do_without_a_database(&mut bed).await;
@@ -258,7 +258,7 @@ async fn names_and_sizes(bed: &mut Bed) {
 
 async fn prepared_statements(bed: &mut Bed) {
     let select = "SELECT name FROM product WHERE id = ?";
-    // Cached plans expire every few seconds, which a round may meet.
+    // Cached plans expire every few seconds, which may happen during one of the rounds.
     let mut rounds_without_planning = 0;
     for _ in 0..5 {
         let before = bed.plans_made();
@@ -289,7 +289,7 @@ async fn prepared_statements(bed: &mut Bed) {
     );
 }
 
-/// Its rows travel to the second server, with the columns that the router knows.
+/// Joins an unsharded table before and after an ALTER. Its rows go to the second server with the router's column list.
 async fn changed_unsharded_table(bed: &mut Bed) {
     let join = "SELECT * FROM product p JOIN shop.rate r WHERE p.id IN (4, 6) ORDER BY p.id";
     for change in [
@@ -301,7 +301,7 @@ async fn changed_unsharded_table(bed: &mut Bed) {
     }
 }
 
-/// The first shard prepares the statement, and has no table of the other keyspace.
+/// The statement is prepared on the first shard, whose server lacks the other keyspace's table.
 async fn prepared_join_with_another_replica_set(bed: &mut Bed) {
     let create = "CREATE DATABASE tax; CREATE TABLE tax.rate AS SELECT 7 AS percent";
     bed.servers[1]
@@ -360,7 +360,7 @@ async fn long_orders(bed: &mut Bed) {
 }
 
 #[tokio::test]
-async fn shipped_rows_are_bounded_in_bytes() {
+async fn rows_sent_between_servers_have_a_byte_limit() {
     let mut bed = Bed::start_with(|it| it.shipped_bytes_max = 1 << 20).await;
     let rows: Vec<_> = (10..40_000)
         .map(|id| format!("({id},'name {id}',1)"))

@@ -30,11 +30,11 @@ use vt_wire::scanner::Answer;
 use crate::raw::{NEWEST, RawClient};
 use crate::server::{Mysqld, TestRouter, code, snapshot};
 
-/// Spans come within a second or two.
+/// How long to wait for a span. Normally it arrives within a second or two.
 const SPAN_TIME_MAX: Duration = Duration::from_secs(30);
 const HELD_TIME: Duration = Duration::from_millis(200);
 
-/// Takes spans as a collector does.
+/// A mock collector that receives spans.
 struct Receiver {
     spans: mpsc::UnboundedSender<Span>,
 }
@@ -62,7 +62,7 @@ struct Traced {
 }
 
 impl Traced {
-    /// A server that keeps the texts it gets, behind a router that traces.
+    /// Starts a server with the general log on, and a router that traces.
     async fn start(one_of: u32) -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let collector = Endpoint {
@@ -105,7 +105,7 @@ impl Traced {
         span.unwrap().unwrap()
     }
 
-    /// The texts with `part` that the server got from the router.
+    /// The statements containing `part` that the server got from the router.
     async fn texts(&mut self, part: &str) -> Vec<String> {
         let sql = "SELECT CONVERT(argument USING utf8mb4) FROM mysql.general_log \
                    WHERE user_host LIKE 'router%' AND LOCATE(?, argument) > 0 ORDER BY event_time";
@@ -117,7 +117,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// By which name the server shall know a span.
+/// The `traceparent` value that the server should get for a span.
 fn traceparent(span: &Span) -> String {
     format!("00-{}-{}-01", hex(&span.trace_id), hex(&span.span_id))
 }
@@ -136,7 +136,7 @@ fn attributes(span: &Span) -> BTreeMap<&str, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_is_found_in_the_trace_and_at_the_server() {
+async fn a_traced_statement_has_a_span_and_a_traceparent_on_the_server() {
     let mut traced = Traced::start(1).await;
     let mut client = traced.router.connect().await;
     let sql = "SELECT name FROM product WHERE id = 4711";
@@ -159,7 +159,7 @@ async fn a_statement_is_found_in_the_trace_and_at_the_server() {
     let failed = traced.span().await;
     assert_eq!(attributes(&failed)["db.response.status_code"], "1146");
 
-    // What the server keeps of a text has no comment, and a text without a statement is still an error.
+    // A stored procedure's body gets no trace comment, and an empty query is still an error.
     client
         .query_drop("CREATE PROCEDURE one() SELECT 1")
         .await
@@ -172,7 +172,7 @@ async fn a_statement_is_found_in_the_trace_and_at_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_span_tells_how_long_the_primary_was_waited_for() {
+async fn a_span_records_the_time_spent_waiting_for_the_primary() {
     let mut traced = Traced::start(1).await;
     let mut client = traced.router.connect().await;
     let endpoint = Some(traced.server.endpoint());
@@ -200,7 +200,7 @@ async fn a_span_tells_how_long_the_primary_was_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_traces_finds_its_statements() {
+async fn a_clients_traceparent_becomes_the_parent_of_its_spans() {
     const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let mut traced = Traced::start(0).await;
     let port = traced.router.handle.local_address().port();
@@ -216,7 +216,7 @@ async fn a_client_that_traces_finds_its_statements() {
         assert_eq!(hex(&span.trace_id), SAMPLED[3..35]);
         assert_eq!(hex(&span.parent_span_id), SAMPLED[36..52]);
     };
-    // The first two have none.
+    // The first two statements have no span.
     let span = traced.span().await;
     belongs(&span);
     let expected = format!(
@@ -225,7 +225,7 @@ async fn a_client_that_traces_finds_its_statements() {
     );
     assert_eq!(traced.texts("4711").await, [expected]);
 
-    // The text of a prepared statement stays; its first execution is in the same trace, and others where an attribute says so.
+    // A prepared statement's SQL is unchanged. Its first execution joins that trace, later ones only via an attribute.
     let text = format!("SELECT ?, 4712 /*traceparent='{SAMPLED}'*/");
     let (_, wire) = client.command(CommandByte::STMT_PREPARE, text.as_bytes(), Answer::Prepare);
     let id = wire[5..9].to_vec();
@@ -241,7 +241,7 @@ async fn a_client_that_traces_finds_its_statements() {
         belongs(&span);
         assert_eq!(attributes(&span)["db.operation.name"], operation);
     }
-    // Servers prepare again by themselves when they have seen the types.
+    // A server prepares a statement again once it has seen the parameter types, so ignore duplicates.
     let mut prepared = traced.texts("?, 4712").await;
     prepared.dedup();
     assert_eq!(prepared, [text]);

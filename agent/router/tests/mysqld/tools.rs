@@ -6,7 +6,7 @@ use mysql_async::{Conn, Row, SslOpts};
 use crate::server::{Mysqld, TestRouter, code};
 
 #[tokio::test]
-async fn tools_get_the_answers_of_a_server() {
+async fn session_queries_of_tools_get_the_same_answers_as_from_mysql() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| {
         config.tls = Some(server.tls(None));

@@ -16,7 +16,7 @@ fn prepare(client: &mut RawClient, sql: &[u8]) -> [u8; 4] {
     wire[5..9].try_into().unwrap()
 }
 
-/// Executes a statement of one parameter, of a type that is sent or was sent before.
+/// Executes a statement with one parameter. If `kind` is `None`, the type from an earlier execution applies.
 fn execute(
     client: &mut RawClient,
     id: [u8; 4],
@@ -28,9 +28,9 @@ fn execute(
     client.command(CommandByte::STMT_EXECUTE, &arguments, Answer::Results)
 }
 
-/// Two sessions have prepared the same, once at the server. What it did not take from one it does not know of the other either.
+/// Two sessions share one server statement. If the server refused an execution, its types must be sent again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_execution_tells_no_types() {
+async fn parameter_types_are_sent_again_after_a_refused_execution() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |config| config.pool.connections = 1);
     let port = router.handle.local_address().port();
@@ -43,14 +43,14 @@ async fn a_refused_execution_tells_no_types() {
         execute(&mut one, first, Some(LONGLONG), &number).0.error,
         None
     );
-    // Half of its value is missing.
+    // Half of the DOUBLE's bytes are missing.
     let refused = execute(&mut other, second, Some(DOUBLE), &[0; 4]);
     assert!(refused.0.error.is_some());
     let (_, wire) = execute(&mut other, second, None, &1.5_f64.to_le_bytes());
     assert!(wire.windows(4).any(|part| part == b"\x031.5"), "{wire:?}");
 }
 
-/// Executes a statement without parameters, with an attribute whose name is so long.
+/// Executes a statement without parameters, with an attribute whose name has `length` bytes.
 fn execute_named(client: &mut RawClient, id: [u8; 4], length: usize) -> Option<u16> {
     let mut arguments = [&id[..], &[8, 1, 0, 0, 0], &[1, 0, 1], &[VAR_STRING, 0]].concat();
     put_lenenc_bytes(&mut arguments, &vec![b'n'; length]);
@@ -59,9 +59,9 @@ fn execute_named(client: &mut RawClient, id: [u8; 4], length: usize) -> Option<u
     summary.error
 }
 
-/// Names of attributes are kept with the types, for each statement.
+/// The router stores attribute names with the parameter types, for each statement.
 #[tokio::test(flavor = "multi_thread")]
-async fn names_of_attributes_are_in_the_budget() {
+async fn attribute_names_count_against_the_memory_limit() {
     const MEMORY_MAX: usize = 1 << 20;
     const MEMORY_EXHAUSTED: u16 = 9013;
     const LENGTH: usize = 30 << 10;
@@ -80,14 +80,14 @@ async fn names_of_attributes_are_in_the_budget() {
     assert!((room / 2..room + 4).contains(&kept), "{kept}");
     let again = execute_named(&mut client, ids[kept], LENGTH);
     assert_eq!(again, Some(MEMORY_EXHAUSTED));
-    // One less makes room for one; and short ones need none.
+    // Closing one statement makes room for another, and short names need no room.
     client.write_packet(0, &[&[CommandByte::STMT_CLOSE.0], &ids[0][..]].concat());
     assert_eq!(execute_named(&mut client, ids[kept], LENGTH), None);
     assert_eq!(execute_named(&mut client, ids[kept], 1), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_of_attributes_have_a_bound() {
+async fn attribute_names_have_a_length_limit() {
     const NOT_SUPPORTED_YET: u16 = 1235;
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});

@@ -12,7 +12,7 @@ const TABLE_ACCESS_DENIED: u16 = 1142;
 const DATABASE_ACCESS_DENIED: u16 = 1044;
 const ACCESS_DENIED: u16 = 1045;
 const USER_LIMIT_REACHED: u16 = 1226;
-/// What holds within a second in a cluster holds here at once; a busy machine may take its time.
+/// Changes of users apply at once in these tests, not within a second as in a cluster. This allows for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn login(router: &TestRouter, user: &'static str, database: &str) -> Result<Conn, Error> {
@@ -22,7 +22,7 @@ async fn login(router: &TestRouter, user: &'static str, database: &str) -> Resul
 const INSERT: &str = "INSERT INTO product (name, amount) VALUES ('a', ?)";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_hold_for_open_sessions() {
+async fn changed_rights_apply_to_open_sessions() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("reader", &[("shop", "read")])]);
@@ -47,7 +47,7 @@ async fn rights_hold_for_open_sessions() {
         );
     }
     assert_eq!(code(conn.prep(INSERT).await), TABLE_ACCESS_DENIED);
-    // What was refused here left no trace at the server: neither rows nor a transaction.
+    // The refused statements left neither rows nor a transaction on the server.
     let names: Vec<String> = conn.query("SHOW DATABASES").await.unwrap();
     assert_eq!(names, ["information_schema", "performance_schema", "shop"]);
 
@@ -77,7 +77,7 @@ async fn rights_hold_for_open_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_dropped_is_gone() {
+async fn dropping_a_user_ends_its_sessions_and_refuses_its_logins() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let grants = [("shop", "read,write")];
@@ -89,7 +89,7 @@ async fn who_is_dropped_is_gone() {
         .await
         .unwrap();
     router.keep(&[KeptUser::new("one", &grants)]);
-    // Nobody asks for it: it only waits, and ends all the same.
+    // The dropped user's session is idle, and is closed anyway.
     let mut admin = router.connect().await;
     let until = Instant::now() + PATIENCE;
     loop {
@@ -117,9 +117,9 @@ async fn who_is_dropped_is_gone() {
     );
 }
 
-/// The router's own file has a user of this name, who may do everything.
+/// The router's own users file has a user of the same name, with all rights.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_dropped_does_not_become_the_files_user() {
+async fn a_dropped_users_session_does_not_fall_back_to_the_users_file() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("app", &[("shop", "read")])]);
@@ -137,7 +137,7 @@ async fn who_is_dropped_does_not_become_the_files_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_are_limited() {
+async fn a_users_connection_limit_is_enforced() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let grants = [("*", "read")];
@@ -159,7 +159,7 @@ async fn connections_are_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_are_limited() {
+async fn a_users_statement_rate_limit_is_enforced() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     let grants = [("*", "read")];
@@ -171,7 +171,7 @@ async fn statements_are_limited() {
     limited(None);
     let mut first = login(&router, "slow", "shop").await.unwrap();
     let mut second = login(&router, "slow", "shop").await.unwrap();
-    // On a slow machine a second may go by between two statements.
+    // Repeat until one is refused: on a slow machine a second may pass between two statements.
     limited(Some(1));
     let until = Instant::now() + PATIENCE;
     while first.query_drop("DO 1").await.is_ok() {
@@ -186,14 +186,14 @@ async fn statements_are_limited() {
         refused = second.query_drop("DO 1").await;
     }
     assert_eq!(code(refused), USER_LIMIT_REACHED);
-    // Nobody else is, and it holds for sessions that are open.
+    // Other users are not limited, and removing the limit applies to open sessions.
     router.connect().await.query_drop("DO 1").await.unwrap();
     limited(None);
     second.query_drop("DO 1").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_is_told_who_it_is() {
+async fn user_and_current_user_return_the_clients_user() {
     let server = Mysqld::start().await;
     let router = TestRouter::start(&server, |_| {});
     router.keep(&[KeptUser::new("app-1", &[("shop", "read"), ("*", "write")])]);

@@ -19,7 +19,7 @@ async fn prepared_at(server: &Mysqld) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_primary_gets_no_xa() {
+async fn xa_statements_wait_for_the_new_primary_instead_of_using_the_old_one() {
     let (old, new) = (Mysqld::start().await, Mysqld::start().await);
     let router = TestRouter::start(&old, |_| {});
     for server in [&old, &new] {
@@ -47,7 +47,7 @@ async fn a_former_primary_gets_no_xa() {
     }
     assert_eq!((prepared_at(&old).await, prepared_at(&new).await), (1, 0));
 
-    // The router's question does not use up what was set for the next transaction.
+    // The router's own check before XA START does not use up the client's SET TRANSACTION.
     let mut app = router.connect().await;
     app.query_drop("SET TRANSACTION READ ONLY").await.unwrap();
     app.query_drop("XA START 'c'").await.unwrap();

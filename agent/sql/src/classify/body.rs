@@ -13,12 +13,12 @@ use crate::statement::{Kind, Show, Statement};
 use crate::token::{Span, TokenKind};
 use crate::traits::Traits;
 
-/// Deeper parentheses share the last bit: whether a name there is that of a table is not known.
+/// The deepest tracked parentheses. Deeper ones share the last bit, so it is unknown whether a name there is a table.
 const DEPTH_TRACKED_MAX: u32 = 63;
-/// `Unsupported::TooLarge` names the number.
+/// The most schema names in a statement. The message of `Unsupported::TooLarge` repeats this number.
 const SCHEMAS_MAX: usize = 1_000_000;
 
-/// What the next name would be.
+/// Which kind of name is expected next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expected {
     Nothing,
@@ -32,9 +32,9 @@ struct Name {
     first: Span,
     parts: u32,
     expected: Expected,
-    /// Behind AS, a closing parenthesis, a quoted name or the first word of a table's hint nothing is called.
+    /// The name is not a function: it follows AS, a closing parenthesis, a quoted name or the start of a table's hint.
     is_alias: bool,
-    /// A column may stand behind the token before it.
+    /// The token before the name allows a column here.
     may_be_column: bool,
 }
 
@@ -44,9 +44,9 @@ pub(super) struct Scanner<'a> {
     traits: Traits,
     schemas: Vec<Span>,
     depth: u32,
-    /// One bit for each depth: SELECT was seen there.
+    /// One bit per parenthesis depth: whether SELECT was seen at that depth.
     selecting: u64,
-    /// One bit for each depth: a list of tables is open there.
+    /// One bit per parenthesis depth: whether a table list is open at that depth.
     listing: u64,
     expected: Expected,
     name: Option<Name>,
@@ -56,7 +56,7 @@ pub(super) struct Scanner<'a> {
     previous_kind: TokenKind,
     /// `LAST_INSERT_ID(` was read; the next token tells its two uses apart.
     last_insert_id_open: bool,
-    /// The FROM and IN of a SHOW statement seen so far.
+    /// How many FROM and IN keywords of a SHOW statement were seen so far.
     show_sources: u32,
     in_program_body: bool,
     /// `ENGINE` was read, and perhaps `=`: the next token may name one.
@@ -64,7 +64,7 @@ pub(super) struct Scanner<'a> {
     blocks: Blocks,
 }
 
-/// What stands before the name of an engine.
+/// The tokens that precede the name of a storage engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EngineWord {
     /// `ENGINE`, which may also be the name of a column.
@@ -72,7 +72,7 @@ enum EngineWord {
     WithEquals,
 }
 
-/// Those that come with MySQL and are not copied with a server.
+/// MySQL's bundled storage engines whose data is not copied when a server is cloned.
 const OTHER_ENGINES: [&[u8]; 11] = [
     b"MYISAM",
     b"MRG_MYISAM",
@@ -135,7 +135,7 @@ impl<'a> Scanner<'a> {
         }
         self.finish_name(0);
         if self.head.is_program {
-            // What stands in a body happens when it runs, not now. But for what no server should have at any time.
+            // A stored program's body does not run now, so drop its traits. Only `OTHER_ENGINE` is never allowed.
             let of_body = self.traits;
             self.traits = self.head.traits;
             if of_body.contains(Traits::OTHER_ENGINE) {
@@ -318,7 +318,7 @@ impl<'a> Scanner<'a> {
                 self.last_insert_id_open = true;
                 Traits::NONE
             }
-            // Functions may have these names.
+            // Stored functions may have these keywords as names.
             Keyword::None
             | Keyword::At
             | Keyword::Engine
@@ -337,7 +337,7 @@ impl<'a> Scanner<'a> {
         };
     }
 
-    /// A parenthesis behind a name that the server itself does not know, where values are computed.
+    /// Whether this parenthesis follows a name that is not built in, in a statement that evaluates expressions.
     fn calls_stored_function(&self) -> bool {
         let computes = matches!(
             self.head.kind,
@@ -349,7 +349,7 @@ impl<'a> Scanner<'a> {
                 | Kind::Handler
                 | Kind::GetDiagnostics
         );
-        // What WITH defines stands in front of the SELECT and may list its columns, as aliases may.
+        // Before the SELECT, a name with parentheses is a WITH definition with its column list, not a call.
         let is_defined =
             self.depth == 0 && self.selecting & 1 == 0 && self.head.kind == Kind::Select;
         let calls = |name: &Name| computes && !is_defined && !name.is_alias;
@@ -361,7 +361,7 @@ impl<'a> Scanner<'a> {
             || !is_builtin(self.cursor.text_of(name.first))
     }
 
-    /// The token behind `ENGINE`. Without `=` it may be the type of a column of that name.
+    /// Handles the token after `ENGINE`. Without `=`, it may be the type of a column named `engine`.
     fn engine_name(&mut self, item: Item) {
         let Some(word) = self.engine.take() else {
             return;
@@ -430,7 +430,7 @@ impl<'a> Scanner<'a> {
     fn keyword_traits(&mut self, keyword: Keyword) {
         use Keyword as K;
         self.traits |= match (self.previous, keyword) {
-            // It names what it asks for, and calls nothing.
+            // In GET DIAGNOSTICS, ROW_COUNT is a plain word, not a function call.
             (_, K::RowCount) if self.head.kind == Kind::GetDiagnostics => Traits::ROW_COUNT,
             (_, K::CurrentUser) if self.head.kind.computes_now() => Traits::USER_NAME,
             (K::Select, K::Next)
@@ -441,7 +441,7 @@ impl<'a> Scanner<'a> {
             (_, K::SqlCalcFoundRows) => Traits::SQL_CALC_FOUND_ROWS,
             (K::For, K::Update | K::Share) | (K::Lock, K::In) => Traits::LOCKING_READ,
             (K::Into, K::Outfile | K::Dumpfile) => Traits::INTO_FILE,
-            // Whatever a temporary table is made of, no other server has it.
+            // A temporary table may use any engine, because no other server has it.
             (_, K::Engine)
                 if self.depth == 0
                     && self.head.kind == Kind::Ddl
@@ -462,7 +462,7 @@ impl<'a> Scanner<'a> {
         };
     }
 
-    /// What may follow this keyword. Returns whether the keyword decided that; a word that decides nothing is a name.
+    /// Sets which kind of name may follow this keyword. Returns false if the keyword decides nothing, and so is a name.
     fn keyword_position(&mut self, keyword: Keyword) -> bool {
         use Keyword as K;
         let bit = self.bit();
@@ -483,11 +483,11 @@ impl<'a> Scanner<'a> {
             }
             // `ON DUPLICATE KEY UPDATE`
             K::Update if self.previous == K::Key => self.close_list(),
-            // `DELETE FROM a USING b.c AS a`; elsewhere no dot follows.
+            // `DELETE FROM a USING b.c AS a`. No other USING is followed by a name with a dot.
             K::Table | K::Using => self.open_list(),
             // `CACHE INDEX a, b.c IN d` and `LOAD INDEX INTO CACHE a, b.c`
             K::Index | K::Cache if matches!(self.head.kind, Kind::Maintenance) => self.open_list(),
-            // In a query they are names.
+            // Inside a query, TABLES and VIEW are ordinary names.
             K::Tables | K::View if self.selecting & bit == 0 => self.open_list(),
             K::Join | K::Into | K::Insert | K::Replace | K::References => self.expect_table(),
             K::Trigger | K::Event | K::Procedure | K::Function
@@ -506,7 +506,7 @@ impl<'a> Scanner<'a> {
                 }
             }
             K::Order | K::Group if self.previous == K::For => {}
-            // A table of other tables: `UNION (a.b)`
+            // The tables of a MERGE table: `UNION (a.b)`
             K::Union if is_definition => {
                 self.close_list();
                 self.expect_table();
@@ -519,13 +519,13 @@ impl<'a> Scanner<'a> {
             | K::Set
             | K::Window
             | K::Union => self.close_list(),
-            // It may also be the function, in the midst of a list.
+            // VALUES may also be the function, in the middle of a list.
             K::Values => self.expected = Expected::Nothing,
             K::Begin | K::Row | K::Do => {
                 self.in_program_body = self.head.is_program;
                 self.expected = Expected::Nothing;
             }
-            // These stand between a keyword and the name that it announces.
+            // These modifiers come between a keyword and the name that it introduces.
             K::LowPriority
             | K::Delayed
             | K::HighPriority
@@ -568,7 +568,7 @@ impl<'a> Scanner<'a> {
         self.in_program_body || self.selecting & self.bit() != 0
     }
 
-    /// `SHOW CREATE DATABASE x`, `EXPLAIN FOR DATABASE x ..`
+    /// Whether a schema name follows DATABASE, as in `SHOW CREATE DATABASE x` and `EXPLAIN FOR DATABASE x ..`
     fn names_schema(&self) -> bool {
         match self.head.kind {
             Kind::Show(_) => self.previous == Keyword::Create,

@@ -7,14 +7,14 @@ use crate::keyword::Keyword;
 use crate::statement::Kind;
 use crate::traits::Traits;
 
-/// More words than this never stand between CREATE and the kind of thing created: the definer, algorithms, OR REPLACE.
+/// The most words between CREATE and the object type: the definer, algorithms, OR REPLACE.
 const WORDS_BEFORE_THING_MAX: usize = 24;
 
 pub(super) fn head(first: Keyword, cursor: &mut Cursor<'_>) -> Head {
     if first == Keyword::Truncate {
         return ddl();
     }
-    // Further on it may be the name of a definer.
+    // TEMPORARY counts only here. Further on it may be the name of a definer.
     if cursor.accept(Keyword::Temporary) {
         return Head::with(Kind::Ddl, Traits::TEMPORARY_TABLE);
     }
@@ -51,9 +51,9 @@ fn ddl() -> Head {
     Head::with(Kind::Ddl, Traits::IMPLICIT_COMMIT)
 }
 
-/// The word for what is created, behind `OR REPLACE`, `DEFINER = a@b`, `AGGREGATE`, `UNIQUE`, `ALGORITHM = x` and so on.
+/// The keyword for the object type, after `OR REPLACE`, `DEFINER = a@b`, `AGGREGATE`, `UNIQUE`, `ALGORITHM = x`, etc.
 fn thing(cursor: &mut Cursor<'_>) -> Option<Item> {
-    // A definer may have any of these names.
+    // Skip the word after `=`: a definer may be named like any of these keywords.
     let mut is_value = false;
     let is_word = |item: &Item| !std::mem::replace(&mut is_value, item.symbol == b'=');
     let words = cursor.by_ref().take(WORDS_BEFORE_THING_MAX);

@@ -7,7 +7,7 @@ use crate::statement::Kind;
 use crate::token::TokenKind;
 use crate::traits::Traits;
 
-/// Reads on from behind `first`; how far is nobody's business, the body is walked from the start again.
+/// Classifies a statement that begins with `first`. It may leave the cursor anywhere, because the body is scanned anew.
 pub(super) fn head(first: Item, cursor: &mut Cursor<'_>) -> Head {
     use Keyword as K;
     match first.keyword {
@@ -71,7 +71,7 @@ fn parenthesised(cursor: &mut Cursor<'_>) -> Head {
     }
 }
 
-/// Behind the common table expressions stands the word that counts.
+/// Classifies a WITH statement by the keyword after its common table expressions.
 fn with(cursor: &mut Cursor<'_>) -> Head {
     let mut depth = 0usize;
     for item in cursor {
@@ -87,7 +87,7 @@ fn with(cursor: &mut Cursor<'_>) -> Head {
     Head::of(Kind::Select)
 }
 
-/// `LOAD DATA [LOW_PRIORITY | CONCURRENT] [LOCAL] INFILE`, `LOAD XML` alike, `LOAD INDEX INTO CACHE`.
+/// Classifies `LOAD DATA [LOW_PRIORITY | CONCURRENT] [LOCAL] INFILE`, `LOAD XML` and `LOAD INDEX INTO CACHE`.
 fn load(cursor: &mut Cursor<'_>) -> Head {
     if cursor.keyword() == Keyword::Index {
         return Head::with(Kind::Maintenance, Traits::IMPLICIT_COMMIT);

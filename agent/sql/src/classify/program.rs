@@ -12,15 +12,15 @@ pub(super) struct Blocks {
     after_end: bool,
     /// A statement may begin here.
     at_start: bool,
-    /// A routine's body may begin here: behind `)`, ROW and the like.
+    /// A routine's body may begin here: after `)`, ROW and the like.
     may_start: bool,
-    /// REPEAT stood here; a parenthesis makes it the function.
+    /// The previous token was REPEAT, which is the function and not a loop if a parenthesis follows.
     after_repeat: bool,
     prepare: Prepare,
     defines: Defines,
 }
 
-/// What the statement at hand makes or changes, inside of the body.
+/// What kind of object the current statement of the body creates or alters.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Defines {
     #[default]
@@ -44,12 +44,12 @@ impl Blocks {
         self.depth > 0
     }
 
-    /// Whether a statement in it is prepared while it runs.
+    /// Whether the program's body contains `PREPARE ... FROM`.
     pub fn has_prepared(&self) -> bool {
         self.prepare == Prepare::All
     }
 
-    /// Whether a statement is being read that makes or changes what lasts.
+    /// Whether the current statement creates or alters an object that is not temporary.
     pub fn defines(&self) -> bool {
         self.defines == Defines::Lasting
     }

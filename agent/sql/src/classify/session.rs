@@ -46,7 +46,7 @@ pub(super) fn show(cursor: &mut Cursor<'_>) -> Head {
     Head::with(Kind::Show(show), traits)
 }
 
-/// `SHOW GRANTS [FOR CURRENT_USER[()]]`, and not those of somebody else.
+/// Whether SHOW GRANTS asks about the session's own user: `SHOW GRANTS [FOR CURRENT_USER[()]]`.
 fn is_own(cursor: &mut Cursor<'_>) -> bool {
     !cursor.accept(Keyword::For)
         || cursor

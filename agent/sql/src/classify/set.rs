@@ -9,7 +9,7 @@ use crate::statement::{Assignment, Kind, Scope};
 use crate::token::{Span, TokenKind, unquote};
 use crate::traits::Traits;
 
-/// An assignment takes twenty times the memory of its text. `Unsupported::TooLarge` names the number.
+/// The most assignments in a SET: each takes 20 times its text's memory. `Unsupported::TooLarge` repeats the number.
 const ASSIGNMENTS_MAX: usize = 100_000;
 
 pub(super) fn head(cursor: &mut Cursor<'_>) -> Head {
@@ -29,7 +29,7 @@ pub(super) fn head(cursor: &mut Cursor<'_>) -> Head {
     }
 }
 
-/// What a variable holds is not known here.
+/// Whether the value is InnoDB or DEFAULT. False for a variable, whose value is not known here.
 fn is_innodb(value: Span, cursor: &Cursor<'_>) -> bool {
     let name = unquote(cursor.text_of(value));
     name.eq_ignore_ascii_case(b"innodb") || name.eq_ignore_ascii_case(b"default")
@@ -55,7 +55,7 @@ fn assignments(cursor: &mut Cursor<'_>) -> Head {
     let mut traits = Traits::NONE;
     while cursor.peek().is_some() {
         let Some((scope, name)) = target(cursor) else {
-            // It may set anything.
+            // An assignment that cannot be parsed may set anything.
             traits |= Traits::UNCLEAR;
             break;
         };
@@ -81,7 +81,7 @@ fn assignments(cursor: &mut Cursor<'_>) -> Head {
     Head::with(Kind::Set(list), traits)
 }
 
-/// The left side, with the `=` or `:=` behind it stepped over.
+/// Reads the left side of an assignment, and skips the `=` or `:=` after it.
 fn target(cursor: &mut Cursor<'_>) -> Option<(Scope, Vec<u8>)> {
     use Keyword as K;
     let first = cursor.next()?;
@@ -126,7 +126,7 @@ fn target(cursor: &mut Cursor<'_>) -> Option<(Scope, Vec<u8>)> {
     Some(target)
 }
 
-/// A name with the parts that dots add, and the assignment sign behind it.
+/// Reads a name with its dotted parts, and skips the assignment sign after it.
 fn dotted_name(first: Item, cursor: &mut Cursor<'_>) -> Vec<u8> {
     let mut name = lower(cursor.text(first));
     while let Some(part) = next_part(cursor) {
@@ -181,7 +181,7 @@ fn lower(name: &[u8]) -> Vec<u8> {
     unquote(name).to_ascii_lowercase()
 }
 
-/// The expression up to the next comma outside parentheses, and whether one stands there.
+/// Reads an expression up to the next comma outside parentheses. Also returns whether there was a comma.
 fn value(cursor: &mut Cursor<'_>) -> (Span, bool) {
     let mut depth = 0usize;
     let mut span: Option<Span> = None;

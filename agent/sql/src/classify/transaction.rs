@@ -53,7 +53,7 @@ pub(super) fn lock(first: Keyword, cursor: &mut Cursor<'_>) -> Head {
     }
 }
 
-/// A transaction that is open is committed by the next BEGIN.
+/// BEGIN implicitly commits an open transaction.
 fn begin(begin: Begin) -> Head {
     Head::with(Kind::Begin(begin), Traits::IMPLICIT_COMMIT)
 }

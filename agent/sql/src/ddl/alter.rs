@@ -19,12 +19,12 @@ pub struct TableChange {
     pub renamed: Vec<(String, String)>,
     /// Columns, in lower case.
     pub dropped: Vec<String>,
-    /// Why the change cannot be made on a copy of the table.
+    /// Why the change cannot be made on a copy of the table, if it cannot.
     pub obstacle: Option<&'static str>,
 }
 
 impl TableChange {
-    /// None for any other statement, and for several statements.
+    /// Parses ALTER TABLE, CREATE INDEX or DROP INDEX. `None` for any other statement, and for several statements.
     pub fn parse(sql: &str, options: &LexOptions) -> Option<Self> {
         let mut cursor = Cursor::new(sql.as_bytes(), 0, options);
         let items: Vec<Item> = cursor.by_ref().collect();
@@ -95,7 +95,7 @@ impl TableChange {
     }
 }
 
-/// `CREATE [UNIQUE] INDEX name ON table (columns)` or `DROP INDEX name ON table`.
+/// Rewrites `CREATE [UNIQUE] INDEX name ON table (columns)` or `DROP INDEX name ON table` as an ALTER TABLE.
 fn index_as_alter(statement: &DdlStatement<'_>) -> Option<String> {
     let verb = match (statement.operation, statement.object) {
         (Operation::Create, ObjectKind::Index) => "ADD",
@@ -105,7 +105,7 @@ fn index_as_alter(statement: &DdlStatement<'_>) -> Option<String> {
     let (table, words) = (statement.on.as_ref()?, statement.words());
     let start = table.schema.as_ref().unwrap_or(&table.name).span.start;
     let on = words.within(Span::new(0, start)).items.len() - 1;
-    // As in ALTER TABLE, so that the choice is seen. Such a statement is run in its own words.
+    // This placeholder marks an explicit ALGORITHM or LOCK. Such a statement is run as the client wrote it.
     let choice = statement
         .clauses
         .get(1)
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_copy_cannot_do_is_named() {
+    fn changes_that_cannot_run_on_a_copy_have_an_obstacle() {
         for sql in [
             "ALTER TABLE t DROP PARTITION p0",
             "ALTER TABLE t ADD a INT, RENAME TO u",

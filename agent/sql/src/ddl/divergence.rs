@@ -9,7 +9,7 @@ use crate::cursor::Cursor;
 use crate::splice::quoted_name;
 use crate::value::string;
 
-/// Without a primary key, each server has the rows in its own order. Counters differ after a rollback.
+/// SQL condition for no primary key, so that each server has its own row order. Counters can differ after a rollback.
 const IS_UNORDERED: &str = "SUM(column_key = 'PRI') = 0";
 const IS_NUMBERED: &str = "extra LIKE '%auto_increment%'";
 const COPY_ADVICE: &str = "Create a table LIKE it, alter that, fill it with INSERT ... SELECT and rename both; see docs/operations/add-a-primary-key.md";
@@ -21,7 +21,7 @@ const SETTING_ADVICE: &str =
 pub struct Divergence {
     pub schema: Option<String>,
     pub table: String,
-    /// It stands in a stored program, so its table may have rows when it runs.
+    /// The ALTER is inside a stored program, so its table may have rows by the time it runs.
     pub is_deferred: bool,
     /// Conditions on the session, on the table's rows in `information_schema.columns`, and on one of its own rows.
     session: Option<String>,
@@ -31,7 +31,7 @@ pub struct Divergence {
 }
 
 impl Divergence {
-    /// For one statement, from [`super::decode`].
+    /// Finds the ways in which one statement could make servers differ. `sql` comes from [`super::decode`].
     pub fn find(sql: &str, options: &LexOptions) -> Vec<Self> {
         let (sql, options) = (sql.as_bytes(), options.for_utf8());
         let items = Vec::from_iter(Cursor::new(sql, 0, &options));
@@ -79,7 +79,7 @@ impl Divergence {
             own.row = Some(format!("{0} IS NULL OR {0} = 0", quoted_name(&name)));
             own.reason += "First UPDATE the rows that have NULL or 0 in that column";
         } else if is_copy {
-            // That algorithm reads the rows with one thread.
+            // ALGORITHM=COPY reads the rows with one thread.
             own.definition = Some(format!("{IS_UNORDERED} OR SUM({IS_NUMBERED}) > 0"));
             own.reason += COPY_ADVICE;
         } else {
@@ -118,7 +118,7 @@ impl Divergence {
             }),
             _ => None,
         });
-        // A rebuild computes the generated columns again that the table has already.
+        // A rebuild also recomputes the table's existing generated columns.
         let existing = [
             ("div_precision_increment", "/"),
             ("default_week_format", "week("),
@@ -130,12 +130,12 @@ impl Divergence {
         each.chain(existing).collect()
     }
 
-    /// Whether any ALTER TABLE has it, and only an unusual session makes it apply.
+    /// Whether this divergence is found for every ALTER TABLE, and applies only with unusual session settings.
     pub fn is_remote(&self) -> bool {
         self.session.is_some() && self.definition.is_some()
     }
 
-    /// For the session that sends the statement.
+    /// The query for the session condition. It must run in the session that sends the statement.
     pub fn session_query(&self) -> Option<String> {
         Some(format!(
             "SELECT 1 FROM DUAL WHERE {} LIMIT 1",
@@ -143,7 +143,7 @@ impl Divergence {
         ))
     }
 
-    /// For the table in this schema. An error among [`Self::MISSING`] counts as no row.
+    /// The queries that check the table in this schema. An error in [`Self::MISSING`] counts as no row.
     pub fn table_queries(&self, schema: &str) -> Vec<String> {
         if self.is_deferred {
             return Vec::new();
@@ -163,7 +163,7 @@ impl Divergence {
         definition.chain([rows]).collect()
     }
 
-    /// No such schema, column or table. The statement itself will fail then.
+    /// The errors for an unknown schema, column or table. The ALTER itself will then fail too.
     pub const MISSING: [u16; 3] = [1049, 1054, 1146];
 
     pub fn refusal(&self) -> String {
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_each_server_would_compute_differently_is_found() {
+    fn an_alter_that_would_give_replicas_different_values_is_detected() {
         for (clauses, advice) in [
             (
                 "ADD id BIGINT AUTO_INCREMENT PRIMARY KEY",
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_program_may_number_only_its_temporary_tables() {
+    fn a_stored_program_may_add_auto_increment_only_to_its_temporary_tables() {
         for (table, count) in [("t", 1), ("own", 0)] {
             let sql = format!(
                 "CREATE PROCEDURE p() BEGIN CREATE TEMPORARY TABLE own (a INT); ALTER TABLE {table} ADD id SERIAL; END"

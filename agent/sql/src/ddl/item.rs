@@ -61,7 +61,7 @@ pub struct KeyPart {
     pub prefix: Option<usize>,
 }
 
-/// Names of columns are in lower case.
+/// The effects of one DDL statement. Column names are in lower case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignKey {
     pub columns: Vec<String>,

@@ -19,9 +19,9 @@ pub enum NameCase {
 }
 
 impl NameCase {
-    /// A text that is equal for all spellings of one name.
+    /// A normalized form that is equal for all spellings of one name.
     pub fn key(self, name: &str) -> String {
-        // MySQL maps each character to one other, whatever its neighbours are.
+        // MySQL lowercases each character to exactly one character, regardless of its neighbours.
         let lower = |it: char| it.to_lowercase().next().unwrap_or(it);
         match self {
             Self::Sensitive => name.to_owned(),
@@ -33,7 +33,7 @@ impl NameCase {
         one == other || self == Self::Insensitive && self.key(one) == self.key(other)
     }
 
-    /// Whether a name from a text of [`decode`] can mean `name`. Unidentified characters match any outside ASCII.
+    /// Whether `written`, from [`decode`], can mean `name`. Unidentified characters match any non-ASCII character.
     pub fn may_mean(self, written: &str, name: &str) -> bool {
         let outline = |name: &str| {
             let blurred = name

@@ -1,12 +1,12 @@
-//! The session variables that affect what an ALTER TABLE does. An online change runs in other sessions, so its statement
-//! carries them as a SET in front of it. An older version cannot read such a text, and so cannot ignore them.
+//! The session variables that affect what an ALTER TABLE does. An online change runs in other sessions, so they are
+//! stored as a SET in front of its statement. An older Vitrail cannot parse that text, and so cannot ignore them.
 
 use std::collections::BTreeMap;
 
 use crate::splice::quoted;
 use crate::{Kind, LexOptions, Lexer, Scope, TokenKind, classify, unquote};
 
-/// Only variables that differ from the server's.
+/// The session's settings for an ALTER TABLE. Only variables that differ from the server's are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AlterSettings(BTreeMap<&'static str, String>);
 
@@ -30,7 +30,7 @@ impl AlterSettings {
         "lc_time_names",
     ];
 
-    /// None: the name is not among [`Self::NAMES`], or the value has unusual characters.
+    /// Sets a variable. `None` if the name is not in [`Self::NAMES`], or the value would need escaping.
     pub fn set(&mut self, name: &str, value: &str) -> Option<()> {
         let name = Self::NAMES
             .into_iter()
@@ -53,7 +53,7 @@ impl AlterSettings {
         }
     }
 
-    /// The text for a workflow. Its quotes are rewritten so that it has the same tokens under the default `sql_mode`.
+    /// Puts the settings before the statement, for a workflow. Its quotes are rewritten for the default `sql_mode`.
     pub fn attach(&self, statement: &str) -> String {
         if self.0.is_empty() {
             return statement.to_owned();
@@ -86,7 +86,7 @@ impl AlterSettings {
         )
     }
 
-    /// The settings and the statement in a text of [`Self::attach`]. Any other text is returned whole.
+    /// Splits the result of [`Self::attach`] into settings and statement. Any other text is returned whole.
     pub fn detach(text: &str) -> (Self, &str) {
         let read = || {
             let (assignments, statement) = text.strip_prefix("SET ")?.split_once("; ")?;
@@ -105,7 +105,7 @@ impl AlterSettings {
         read().unwrap_or((Self::default(), text))
     }
 
-    /// What these statements of a script have set. Fails with a variable whose value only a server could compute.
+    /// The settings after these statements. Fails with the name of a variable that only a server could evaluate.
     pub fn after(statements: &[String]) -> Result<Self, &'static str> {
         let mut variables = BTreeMap::new();
         for sql in statements.iter().map(String::as_bytes) {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_followed_through_its_variables() {
+    fn a_scripts_settings_are_tracked_through_user_variables() {
         for (script, wanted) in [
             ("SET foreign_key_checks = 0; SET NAMES utf8mb4", Ok("X")),
             (
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_keeps_its_meaning_and_its_settings() {
+    fn attach_and_detach_preserve_a_statement_and_its_settings() {
         let settings =
             after("SET sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES', time_zone = 'Asia/Tokyo'");
         let text = settings

@@ -78,7 +78,7 @@ impl<'a> Words<'a> {
         self.name_at(word + 1 + usize::from(self.symbol(word + 1) == b'='))
     }
 
-    /// Where the name of the table stands that begins here, with or without a schema.
+    /// The index of the table's name in a possibly schema-qualified name that begins at `at`.
     pub fn table_name(&self, at: usize) -> usize {
         at + 2 * usize::from(self.symbol(at + 1) == b'.')
     }
@@ -100,7 +100,7 @@ impl<'a> Words<'a> {
         self.positions().find(|at| self.is_any(*at, words))
     }
 
-    /// The first token from here on that is none of these words.
+    /// The index of the first token from `at` on that is not one of `words`.
     pub fn skip(&self, at: usize, words: &str) -> usize {
         at + (at..).take_while(|it| self.is_any(*it, words)).count()
     }
@@ -143,7 +143,7 @@ impl<'a> Words<'a> {
         })
     }
 
-    /// The token after this one; for an opening parenthesis, after the one that closes it.
+    /// The index of the next token. From an opening parenthesis, it skips past the matching closing one.
     pub fn after(&self, at: usize) -> usize {
         let rest = self.rest(at);
         at + rest.outermost().nth(1).unwrap_or(rest.items.len())

@@ -33,7 +33,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         self.parser.child(&mut self.children, rule)
     }
 
-    /// Expressions up to the closing parenthesis; perhaps none.
+    /// Parses zero or more expressions, up to the closing parenthesis.
     pub fn values(&mut self) -> Parsed<()> {
         if self.parser.cursor.is_sign(Sign::Close) {
             return Ok(());
@@ -46,7 +46,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         self.add(|parser| parser.any_word(name))
     }
 
-    /// Returns whether DISTINCT was said.
+    /// Parses the arguments of an aggregate function. Returns whether they have DISTINCT.
     pub fn of_aggregate(&mut self, word: Word) -> Parsed<bool> {
         if word == Word::Count && self.parser.cursor.is_sign(Sign::Star) {
             self.add(|parser| parser.leaf(NodeKind::Star))?;
@@ -128,7 +128,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         }
     }
 
-    /// `DATE_ADD(a, INTERVAL 1 DAY)`, `ADDDATE(a, 1)`
+    /// Parses the arguments of `DATE_ADD(a, INTERVAL 1 DAY)` or `ADDDATE(a, 1)`.
     fn moved_date(&mut self) -> Parsed<()> {
         self.add(Parser::expression)?;
         self.parser.cursor.comma()?;
@@ -137,7 +137,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         }
         let mut by = self.parser.interval_alone()?;
         if self.parser.nodes[by].kind != NodeKind::Interval {
-            // It was the function.
+            // This was the function INTERVAL(), not a time interval.
             by = self.parser.expression_from(by)?;
         }
         self.parser.nodes.add(&mut self.children, by);
@@ -158,7 +158,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         }
     }
 
-    /// `CAST(a AT TIME ZONE '+00:00' AS DATETIME)` included.
+    /// Parses the arguments of CAST, including `CAST(a AT TIME ZONE '+00:00' AS DATETIME)`.
     fn cast(&mut self) -> Parsed<()> {
         self.add(Parser::expression)?;
         if self.parser.cursor.accept(Word::At) {
@@ -171,7 +171,7 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
         self.add_type()
     }
 
-    /// A type with all that belongs to it: the words up to the closing parenthesis, or to ON.
+    /// Parses a type with its attributes: the words up to the closing parenthesis, or up to ON.
     fn add_type(&mut self) -> Parsed<()> {
         let start = self.parser.cursor.here();
         if !matches!(self.parser.cursor.what(), What::Word(_)) {

@@ -8,7 +8,7 @@ use super::tree::{Tree, id_of, link_of};
 
 pub(super) struct TreeBuilder(Vec<Node>);
 
-/// A row of siblings that is being made.
+/// The children of a node under construction, as a linked list.
 #[derive(Debug, Default)]
 pub(super) struct Children {
     first: Option<Link>,

@@ -42,14 +42,14 @@ impl<'a> Cursor<'a> {
         self.token().what
     }
 
-    /// The token so many behind the next one.
+    /// The kind of the token `ahead` positions after the next one.
     pub fn what_at(&self, ahead: usize) -> What {
         self.tokens
             .get(self.at + ahead)
             .map_or(What::End, |token| token.what)
     }
 
-    /// The next token as a word; `Word::None` also where there is none.
+    /// The next token's keyword; `Word::None` if it is not a keyword.
     #[inline]
     pub fn word(&self) -> Word {
         match self.what() {
@@ -78,7 +78,7 @@ impl<'a> Cursor<'a> {
     #[inline]
     pub fn step(&mut self) -> Token {
         let token = self.token();
-        // The last token is the end, and stays.
+        // Never advance past the last token, which marks the end.
         self.at = (self.at + 1).min(self.tokens.len() - 1);
         token
     }
@@ -92,7 +92,7 @@ impl<'a> Cursor<'a> {
         is_next
     }
 
-    /// Steps over both words, or over none.
+    /// Consumes the next two tokens if they are these two words, and otherwise none.
     pub fn accept_both(&mut self, first: Word, second: Word) -> bool {
         let are_next = self.word() == first && self.word_at(1) == second;
         if are_next {
@@ -159,7 +159,7 @@ impl<'a> Cursor<'a> {
         Err(Stop)
     }
 
-    /// Whether a name may stand here.
+    /// Whether the next token can be an identifier.
     pub fn is_name(&self) -> bool {
         match self.what() {
             What::Plain(TokenKind::QuotedName) => true,
@@ -168,7 +168,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Where the last token ends that was stepped over.
+    /// The end offset of the last consumed token.
     pub fn end_of_last(&self) -> u32 {
         match self.at {
             0 => 0,

@@ -13,10 +13,10 @@ pub struct SyntaxError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// MySQL's grammar has something else there, or has it and this parser does not know.
+    /// The input is invalid in MySQL, or is valid syntax that this parser does not know.
     #[error("{0} was expected")]
     Expected(&'static str),
-    /// MySQL has it, this parser does not.
+    /// Valid MySQL syntax that this parser does not support.
     #[error("{0}; rewrite the query without it")]
     Unsupported(&'static str),
     /// Neither SELECT, INSERT, REPLACE, UPDATE nor DELETE.
@@ -37,7 +37,7 @@ pub enum Problem {
     TooManyTokens,
     #[error("a statement of 4 GiB or more; split it")]
     TooLong,
-    /// Servers read it in several ways: an open version comment, an unknown character set.
+    /// Servers may parse the SQL differently, because of a version comment or an unknown character set.
     #[error(
         "SQL that servers may read in different ways; use the character set utf8mb4, and no version comments"
     )]

@@ -7,7 +7,7 @@ use super::parser::Parser;
 use super::token::{Sign, What};
 use super::word::Word;
 
-/// How tightly the operators of one half bind. A larger number is tighter.
+/// The precedence of an operator. A larger number binds more tightly.
 type Power = u8;
 
 impl Parser<'_> {
@@ -18,7 +18,7 @@ impl Parser<'_> {
         })
     }
 
-    /// What begins with an operand that was read already.
+    /// Parses the rest of an expression whose first operand was read already.
     pub fn expression_from(&mut self, left: NodeId) -> Parsed {
         let left = self.collated(left)?;
         let left = self.concatenation_from(left)?;
@@ -41,7 +41,7 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    /// `left` and all operands that follow it behind the same operator.
+    /// Parses all operands that follow `left` with the same operator, as one node.
     fn chain(
         &mut self,
         left: NodeId,
@@ -63,7 +63,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What AND, OR and XOR connect.
+    /// Parses an operand of AND, OR or XOR.
     pub fn condition(&mut self) -> Parsed {
         let start = self.cursor.here();
         if !self.cursor.modes.high_not_precedence && self.cursor.accept(Word::Not) {
@@ -124,7 +124,7 @@ impl Parser<'_> {
         self.predicate_from(left)
     }
 
-    /// At most one of them: none of these operators takes the result of another one.
+    /// Parses at most one IN, BETWEEN, LIKE or similar operator after `left`, because they cannot be chained.
     fn predicate_from(&mut self, left: NodeId) -> Parsed {
         let start = self.nodes[left].start;
         let negated = self.cursor.word() == Word::Not
@@ -276,7 +276,7 @@ impl Cursor<'_> {
         })
     }
 
-    /// `IS ..`, and whether no comparison may follow it: only the test for NULL is an operand again.
+    /// Parses `IS ..`. Also returns whether no comparison may follow: only IS NULL can be an operand of one.
     fn test(&mut self) -> Parsed<(NodeKind, bool)> {
         self.step();
         let negated = self.accept(Word::Not);

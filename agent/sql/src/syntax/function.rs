@@ -14,7 +14,7 @@ const OTHER: NodeKind = NodeKind::Call {
     distinct: false,
 };
 
-/// What matters about a function of the server when rows are merged.
+/// Classifies a built-in function by what matters when rows are merged.
 fn function_of(word: Word, name: &[u8]) -> Function {
     let others: [&[u8]; 4] = [b"DATABASE", b"SCHEMA", b"IF", b"REPEAT"];
     match word {
@@ -41,7 +41,7 @@ fn function_of(word: Word, name: &[u8]) -> Function {
         Word::FirstValue | Word::LastValue | Word::Lag | Word::Lead | Word::NthValue => {
             Function::Window
         }
-        // The window functions among them have no other place than before OVER.
+        // Some of these are window functions, which are valid only before OVER.
         Word::OtherFunction if !others.iter().any(|it| name.eq_ignore_ascii_case(it)) => {
             Function::Window
         }
@@ -50,7 +50,7 @@ fn function_of(word: Word, name: &[u8]) -> Function {
     }
 }
 
-/// The words that are a function of the clock or the account without parentheses too.
+/// Whether the word is a time or user function that needs no parentheses.
 fn stands_alone(word: Word) -> bool {
     matches!(
         word,
@@ -76,7 +76,7 @@ impl Parser<'_> {
         self.wrap(OTHER, start, name)
     }
 
-    /// A function that the server itself may know.
+    /// Parses a call of a function that may be built into MySQL.
     pub fn function(&mut self, word: Word) -> Parsed {
         let start = self.cursor.here();
         let function = function_of(word, self.cursor.text(self.cursor.token()));
@@ -103,7 +103,7 @@ impl Parser<'_> {
         Ok(call)
     }
 
-    /// Any function whose name is no word of the server.
+    /// Parses a call of a function whose name is not a keyword.
     pub fn call_of_user(&mut self, start: u32, children: Children) -> Parsed {
         let mut arguments = ArgumentParser::open(self, children)?;
         arguments.values()?;
@@ -111,7 +111,7 @@ impl Parser<'_> {
         self.finish(OTHER, start, children)
     }
 
-    /// INTERVAL(a, b, ..): its arguments were read as a row.
+    /// Builds the call INTERVAL(a, b, ..) from its arguments, which were parsed as a row.
     pub fn call_of_row(&mut self, name: NodeId, row: NodeId) -> Parsed {
         let mut children = self.nodes.siblings(&[name]);
         let mut next = self.nodes[row].first_child;
@@ -158,7 +158,7 @@ impl Parser<'_> {
 }
 
 impl Cursor<'_> {
-    /// `FROM FIRST`, `RESPECT NULLS`: the only orders that MySQL has.
+    /// Parses `FROM FIRST` and `RESPECT NULLS`, the only such options that MySQL supports.
     fn order_of_nulls(&mut self) -> Parsed<()> {
         match (self.word(), self.word_at(1)) {
             (Word::From, Word::Last) => return self.unsupported("FROM LAST"),

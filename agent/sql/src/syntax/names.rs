@@ -31,9 +31,9 @@ use super::node::NodeId;
 use super::tree::Tree;
 use crate::token::Span;
 
-/// What is known of the tables in the schemas. `()` knows nothing.
+/// Tells name resolution which columns the stored tables have. The implementation for `()` knows none.
 pub trait Columns {
-    /// Whether the table has the column; `None` where that is not known. Without a schema it is the session's.
+    /// Whether the table has the column; `None` if that is unknown. Without a schema, the session's is meant.
     fn has(&self, schema: Option<&[u8]>, table: &[u8], column: &[u8]) -> Option<bool>;
 }
 
@@ -51,41 +51,41 @@ pub struct TableId(pub usize);
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Names {
-    /// Those that stand outside come first.
+    /// The query blocks, outer ones first.
     pub blocks: Vec<Block>,
     pub tables: Vec<TableUse>,
-    /// By their nodes, in ascending order.
+    /// The column references, sorted by node id.
     pub columns: Vec<ColumnUse>,
     pub facts: Vec<Fact>,
     pub filters: Vec<Filter>,
 }
 
-/// A SELECT, a VALUES or TABLE statement, an INSERT, UPDATE or DELETE: a place with tables of its own.
+/// A query block with its own tables: a SELECT, VALUES, TABLE, INSERT, UPDATE or DELETE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Block {
     pub node: NodeId,
-    /// The Query that has its ORDER BY and LIMIT; the statement itself where it changes rows.
+    /// The Query node with the block's ORDER BY and LIMIT. For a write, the statement itself.
     pub query: NodeId,
     /// The block whose columns may be named in this one.
     pub outer: Option<BlockId>,
     pub tables: Vec<TableId>,
-    /// What AND connects at the top of WHERE and of each ON.
+    /// The top-level AND terms of WHERE and of each ON.
     pub conditions: Vec<Condition>,
-    /// FOR UPDATE and FOR SHARE. Behind a UNION or parentheses, MySQL gives them to the last SELECT alone.
+    /// FOR UPDATE and FOR SHARE. After a UNION or parentheses, MySQL applies them only to the last SELECT.
     pub locks: Vec<NodeId>,
 }
 
-/// A table where it is used: named twice, it is two.
+/// One reference to a table. A table that is named twice has two.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableUse {
     pub node: NodeId,
     pub block: BlockId,
     pub source: Source,
-    /// As it is named by columns, where that is not its own name.
+    /// The alias by which columns refer to the table, if it has one.
     pub alias: Option<Span>,
-    /// An outer join puts NULL where it has no row.
+    /// An outer join fills this table's columns with NULL if it has no matching row.
     pub null_supplied: bool,
-    /// The statement writes to it.
+    /// The statement writes to this table.
     pub changes: bool,
 }
 
@@ -97,14 +97,14 @@ pub enum Source {
     Query {
         /// The Derived or CommonTable node.
         definition: NodeId,
-        /// Its first part, whose list names the columns. `None` inside of a recursive one.
+        /// The query's first block, whose select list names the columns. `None` inside a recursive definition.
         first: Option<BlockId>,
     },
-    /// WITH defines such a name in other letters, upper or lower: by `lower_case_table_names` it is that or a stored table.
+    /// The name matches a WITH table except in case, so `lower_case_table_names` decides which table it means.
     Unclear { name: Span },
     /// JSON_TABLE
     Function,
-    /// The row that INSERT calls by an alias.
+    /// The new row of an INSERT, under its row alias.
     NewRow,
 }
 
@@ -112,7 +112,7 @@ pub enum Source {
 pub struct ColumnUse {
     /// A Column node.
     pub node: NodeId,
-    /// Where it is used. The block of its table is another one where it is correlated.
+    /// The block in which the column is used. For a correlated column, its table is in another block.
     pub block: BlockId,
     pub owner: Owner,
 }
@@ -120,15 +120,15 @@ pub struct ColumnUse {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     Table(TableId),
-    /// It is no column but what the SELECT list has there.
+    /// The name refers to this item of the SELECT list, not to a table's column.
     Item(NodeId),
-    /// It is not known which columns the tables have, or none has it.
+    /// The tables' columns are not known, or no table has this column.
     Unknown,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Condition {
-    /// Without the parentheses around it.
+    /// The condition's expression, without surrounding parentheses.
     pub node: NodeId,
     pub place: ConditionPlace,
 }
@@ -140,9 +140,9 @@ pub enum ConditionPlace {
     On(NodeId),
 }
 
-/// Only rows in which the column has the value matter to the statement: all others of its table might as well be missing.
-/// That is why ON of a LEFT JOIN says something of its right side alone, and a subquery nothing of the tables around it.
-/// NATURAL JOIN says nothing, because its columns are not written.
+/// Only the table's rows in which `column` has `value` affect the statement; all others can be left out. So the ON of a
+/// LEFT JOIN gives facts only about its right side, and a subquery none about outer tables. NATURAL JOIN gives none,
+/// because its columns are not written in the SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fact {
     pub column: ColumnName,
@@ -150,20 +150,20 @@ pub struct Fact {
     pub condition: Condition,
 }
 
-/// A condition that reads one table alone. Rows for which it does not hold might as well be missing, and the statement may ask it twice.
+/// A condition on a single table. Rows that fail it can be left out, and it may safely be evaluated twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Filter {
     pub table: TableId,
     pub condition: NodeId,
-    /// On another server, or at another time, it says the same.
+    /// The condition has the same result on another server and at another time.
     pub is_repeatable: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value {
-    /// A literal, perhaps NULL, perhaps with a sign; or a parameter.
+    /// A literal, possibly NULL or signed, or a parameter.
     Constant(NodeId),
-    /// A List of such.
+    /// A List node of constants.
     OneOf(NodeId),
     Column(ColumnName),
 }
@@ -175,7 +175,7 @@ pub struct ColumnName {
 }
 
 impl Names {
-    /// Finds the names of a statement that was parsed from `sql`.
+    /// Resolves the names of a statement that was parsed from `sql`.
     pub fn of(tree: &Tree, sql: &[u8], columns: &dyn Columns) -> Names {
         walk::Walker::new(tree, sql, columns).names()
     }
@@ -188,13 +188,13 @@ impl Names {
         &self.tables[id.0]
     }
 
-    /// What a Column node stands for.
+    /// The resolved reference for a Column node.
     pub fn column(&self, node: NodeId) -> Option<&ColumnUse> {
         let index = self.columns.binary_search_by_key(&node, |it| it.node);
         index.ok().map(|index| &self.columns[index])
     }
 
-    /// Whether the column belongs to a block around the one that it is used in.
+    /// Whether the column belongs to a table of an outer block.
     pub fn is_correlated(&self, column: &ColumnUse) -> bool {
         matches!(column.owner, Owner::Table(table) if self.table(table).block != column.block)
     }

@@ -3,14 +3,14 @@
 
 use crate::token::Span;
 
-/// The place of a node in its tree.
+/// The index of a node in its tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(super) u32);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Node {
     pub kind: NodeKind,
-    /// Nodes below this one, on the longest way down.
+    /// The number of nodes on the longest path from this one down to a leaf.
     pub(super) height: u16,
     pub(super) start: u32,
     pub(super) end: u32,
@@ -18,7 +18,7 @@ pub struct Node {
     pub(super) next_sibling: Option<Link>,
 }
 
-/// A [`NodeId`] plus one, so that an optional one takes no more room.
+/// A [`NodeId`] plus one, so that `Option<Link>` needs no extra space.
 pub(super) type Link = std::num::NonZeroU32;
 
 impl Node {
@@ -27,7 +27,7 @@ impl Node {
     }
 }
 
-/// The children are given in brackets, in order, `?` for those that may be missing and `*` for any number.
+/// The kind of a node. Each variant lists its children in brackets, in order: `?` is optional, `*` is any number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeKind {
     // Statements.
@@ -60,7 +60,7 @@ pub enum NodeKind {
         /// SQL_CALC_FOUND_ROWS
         calculates_rows: bool,
     },
-    /// `[body*]`, two and more, from left to right
+    /// `[body*]`: two or more operands, from left to right
     SetOperation {
         operator: SetOperator,
         distinct: bool,
@@ -71,7 +71,7 @@ pub enum NodeKind {
     SelectList,
     /// `[expression Name]`
     Aliased,
-    /// `[expression]`: `NEXT 5 VALUES` of a sequence, which routers answer and no server
+    /// `[expression]`: `NEXT 5 VALUES` of a sequence, which the router answers and MySQL does not know
     NextValues,
     /// `[Name*]`: `*`, `t.*`, `s.t.*`
     Star,
@@ -97,10 +97,10 @@ pub enum NodeKind {
     /// `[Name*]`, the tables of `OF`
     Lock {
         exclusive: bool,
-        /// NOWAIT or SKIP LOCKED
+        /// False with NOWAIT or SKIP LOCKED.
         waits: bool,
     },
-    /// `[UserVariable*]` or `[Name*]`; empty for a file
+    /// `[UserVariable*]` or `[Name*]`; no children for INTO OUTFILE or DUMPFILE
     Into,
 
     /// `/*+ .. */`, without children
@@ -123,7 +123,7 @@ pub enum NodeKind {
     },
     /// `[Opaque Alias]`: JSON_TABLE
     TableFunction,
-    /// `[table*]`: what stands in parentheses of its own
+    /// `[table*]`: a table list in parentheses
     Tables,
     /// `[Name]`
     Alias,
@@ -131,13 +131,13 @@ pub enum NodeKind {
     Partitions,
     /// `USE INDEX ..`, without children
     IndexHints,
-    /// `USE VINDEX ..` of Vitess, likewise
+    /// Vitess' `USE VINDEX ..`, without children
     VindexHints,
-    /// `[Name*]`; of INSERT `[Column*]`
+    /// `[Name*]`, or `[Column*]` in an INSERT
     Columns,
 
-    // Changes.
-    /// `[Table*]`, each without alias
+    // Writes.
+    /// `[Table*]`: the tables that a multi-table DELETE deletes from, each without an alias
     Targets,
     /// `[Assignment*]`
     Assignments,
@@ -151,7 +151,7 @@ pub enum NodeKind {
     // Expressions.
     /// `[Name*]`, up to three: schema, table, column
     Column,
-    /// Without children; the quotes belong to its range.
+    /// An identifier, without children. Its span includes the quotes.
     Name,
     Literal(Literal),
     /// `?`
@@ -162,7 +162,7 @@ pub enum NodeKind {
     Default,
     /// `[expression]`
     Prefix(Prefix),
-    /// `[expression*]`: two; more only where [`Operator::is_chained`], from left to right
+    /// `[expression*]`: two operands, or more from left to right if [`Operator::is_chained`]
     Operator(Operator),
     /// `[expression]`
     Is {
@@ -205,7 +205,7 @@ pub enum NodeKind {
     Row,
     /// `[expression*]`: the list of IN
     List,
-    /// `[Name* expression* ..]`: the function, its arguments, and what else its syntax has
+    /// `[Name* expression* ..]`: the function's name, its arguments, and any other parts of its syntax
     Call {
         function: Function,
         /// `COUNT(DISTINCT ..)`
@@ -231,11 +231,11 @@ pub enum NodeKind {
     Window,
     /// `[expression*]`
     PartitionBy,
-    /// `[expression*]`: the bounds that have one
+    /// `[expression*]`: the expressions of the window frame's bounds
     Frame,
-    /// A type, a unit, a character set: a part of a function's syntax that is no value.
+    /// A part of a function's syntax that is not a value: a type, a unit or a character set.
     Word,
-    /// `[expression*]`: only what it reads is known
+    /// `[expression*]`: a construct that is not parsed, except for the expressions that it reads
     Opaque,
 }
 
@@ -264,7 +264,7 @@ pub enum Literal {
     Number,
     /// One string, as [`crate::string_value`] reads it.
     Text,
-    /// `'a' 'b'`, which is one string, or one with its character set before it.
+    /// Adjacent strings, as in `'a' 'b'`, or a string with a character set introducer.
     JoinedText,
     Hex,
     Bit,
@@ -328,7 +328,7 @@ pub enum Operator {
 }
 
 impl Operator {
-    /// Whether several of them in a row are one node: `a - b - c` has three children. It keeps long chains flat.
+    /// Whether repeats of this operator form one node, which keeps long chains flat: `a - b - c` has three children.
     pub fn is_chained(self) -> bool {
         use Operator as O;
         matches!(
@@ -346,7 +346,7 @@ impl Operator {
     }
 }
 
-/// The functions that matter to whoever merges rows of several servers.
+/// The functions that need special handling when rows from several servers are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Function {
     Count,
@@ -359,18 +359,18 @@ pub enum Function {
     BitXor,
     AnyValue,
     GroupConcat,
-    /// JSON_ARRAYAGG, JSON_OBJECTAGG, STD and its kin, VARIANCE and its kin, ST_COLLECT
+    /// JSON_ARRAYAGG, JSON_OBJECTAGG, ST_COLLECT, and the variants of STD and VARIANCE
     OtherAggregate,
-    /// Those that are nothing without OVER: RANK, LAG, ..
+    /// Functions that require OVER, such as RANK and LAG.
     Window,
     /// `VALUES(column)` in ON DUPLICATE KEY UPDATE
     Values,
-    /// Any other, be it the server's or a user's.
+    /// Any other function, built-in or stored.
     Other,
 }
 
 impl Function {
-    /// Whether it makes one value of many rows when it has no OVER. ANY_VALUE does not: it only lifts a check.
+    /// Whether the function aggregates rows when used without OVER. ANY_VALUE does not: it only disables a check.
     pub fn is_aggregate(self) -> bool {
         !matches!(
             self,

@@ -12,7 +12,7 @@ pub(super) struct Parser<'a> {
     pub cursor: Cursor<'a>,
     pub nodes: TreeBuilder,
     nesting: usize,
-    /// Of the query block that is being read.
+    /// The number of tables in the query block that is being parsed.
     pub tables: usize,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Parser<'a> {
         self.leaf(NodeKind::Name)
     }
 
-    /// One level of nesting more, whatever `inner` reads.
+    /// Runs `inner` one nesting level deeper. Fails beyond `NESTING_MAX`.
     #[inline]
     pub fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting == NESTING_MAX {
@@ -57,14 +57,14 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// The next token as a node without children.
+    /// Consumes the next token as a node without children.
     pub fn leaf(&mut self, kind: NodeKind) -> Parsed {
         let start = self.cursor.here();
         self.cursor.step();
         self.finish(kind, start, Children::default())
     }
 
-    /// Makes a node that reaches from `start` to the last token that was stepped over.
+    /// Creates a node that spans from `start` to the last consumed token.
     pub fn finish(&mut self, kind: NodeKind, start: u32, children: Children) -> Parsed {
         let end = self.cursor.end_of_last().max(start);
         if usize::from(children.height) >= HEIGHT_MAX {
@@ -73,13 +73,13 @@ impl<'a> Parser<'a> {
         Ok(self.nodes.push(kind, start, end, children))
     }
 
-    /// A node around one other.
+    /// Creates a node with one child.
     pub fn wrap(&mut self, kind: NodeKind, start: u32, child: NodeId) -> Parsed {
         let children = self.nodes.siblings(&[child]);
         self.finish(kind, start, children)
     }
 
-    /// `item, item, ..` without what stands around them.
+    /// Parses a comma-separated list of items, without any surrounding parentheses.
     pub fn list(&mut self, kind: NodeKind, mut item: impl FnMut(&mut Self) -> Parsed) -> Parsed {
         let start = self.cursor.here();
         let mut children = Children::default();
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The same in parentheses, which belong to the node. An empty list only where MySQL has one.
+    /// Parses a comma-separated list in parentheses, which become part of the node. `may_be_empty` allows an empty one.
     pub fn list_in_parentheses(
         &mut self,
         kind: NodeKind,

@@ -8,7 +8,7 @@ use super::token::{Sign, What};
 use super::word::{Use, Word};
 use crate::token::TokenKind;
 
-/// What may stand before a string as `_name`.
+/// The character sets that can introduce a string, as in `_latin1'a'`.
 const CHARSETS: &str = "armscii8 ascii big5 binary cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 cp932 dec8 eucjpms euckr \
     gb18030 gb2312 gbk geostd8 greek hebrew hp8 keybcs2 koi8r koi8u latin1 latin2 latin5 latin7 macce macroman sjis swe7 \
     tis620 ucs2 ujis utf16 utf16le utf32 utf8 utf8mb3 utf8mb4";
@@ -61,7 +61,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Strings in a row are one.
+    /// Parses a string. Adjacent strings form one literal.
     fn string(&mut self) -> Parsed {
         if self.cursor.what_at(1) != What::Plain(TokenKind::Text) {
             return self.leaf(NodeKind::Literal(Literal::Text));
@@ -105,7 +105,7 @@ impl Parser<'_> {
         self.wrap(NodeKind::Braces, start, inner)
     }
 
-    /// A query, a row, or one expression. Which one it is shows only behind the inner parentheses, if there are any.
+    /// Parses a query, a row or an expression in parentheses. If these are nested, only what follows them tells which.
     pub fn parenthesised(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.nested(|parser| {
@@ -199,7 +199,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Case, start, children)
     }
 
-    /// `INTERVAL 1 DAY + a`, or the function INTERVAL. The first takes all that follows up to AND, OR and XOR.
+    /// Parses `INTERVAL 1 DAY + a`, where `a` extends to the next AND, OR or XOR, or else the function INTERVAL().
     fn interval(&mut self) -> Parsed {
         let interval = self.interval_alone()?;
         if self.nodes[interval].kind != NodeKind::Interval {
@@ -214,7 +214,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Operator(Operator::Add), start, children)
     }
 
-    /// `INTERVAL 1 DAY` as it stands behind `+`, or the function.
+    /// Parses `INTERVAL 1 DAY` as an operand after `+`, or else the function INTERVAL().
     pub fn interval_alone(&mut self) -> Parsed {
         let start = self.cursor.here();
         let name = self.leaf(NodeKind::Name)?;
@@ -232,7 +232,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Interval, start, children)
     }
 
-    /// One word that is no value: a unit, a character set, a type.
+    /// Parses one word that is not a value: a unit, a character set or a type.
     pub fn any_word(&mut self, name: &'static str) -> Parsed {
         match self.cursor.what() {
             What::Word(_) | What::Plain(TokenKind::QuotedName) | What::Plain(TokenKind::Text) => {
@@ -284,7 +284,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Operator(operator), start, children)
     }
 
-    /// Names with dots between them. Returns how many there are.
+    /// Parses names separated by dots, and returns how many there are.
     pub fn path(&mut self, children: &mut Children, parts_max: usize) -> Parsed<usize> {
         let mut parts = 0;
         loop {
@@ -309,7 +309,7 @@ impl Parser<'_> {
 }
 
 impl Cursor<'_> {
-    /// Whether the next word is the character set of the literal behind it.
+    /// Whether the next word is a character set introducer for the literal after it.
     fn is_introducer(&self) -> bool {
         if !matches!(
             self.what_at(1),

@@ -21,7 +21,7 @@ impl Parser<'_> {
         self.query_from(body, with)
     }
 
-    /// The query whose first part was read already.
+    /// Parses the rest of a query whose first part was read already.
     pub fn query_from(&mut self, first: NodeId, with: Option<NodeId>) -> Parsed {
         let start = self.nodes[with.unwrap_or(first)].start;
         let body = self.set_operations(first, 0)?;
@@ -30,7 +30,7 @@ impl Parser<'_> {
         self.nodes.add(&mut children, body);
         self.child(&mut children, Self::order_by)?;
         self.child(&mut children, Self::limit)?;
-        // INTO may stand before the locks, too.
+        // INTO may come before or after the locking clauses.
         loop {
             let part = match self.cursor.word() {
                 Word::For | Word::Lock => self.lock()?,
@@ -54,7 +54,7 @@ impl Parser<'_> {
                 let right = self.query_primary()?;
                 let right = self.set_operations(right, power)?;
                 self.nodes.add(&mut children, right);
-                // Those that are alike are one node, so that long chains stay flat.
+                // Repeats of the same operator form one node, so that long chains stay flat.
                 let is_same = set_operator(self.cursor.word()) == Some((operator, power))
                     && (self.cursor.word_at(1) != Word::All) == distinct;
                 if !is_same {
@@ -115,7 +115,7 @@ impl Parser<'_> {
         Ok(Some(with))
     }
 
-    /// `(a, b)` behind the name of something that is like a table.
+    /// Parses an optional column list `(a, b)` after the name or alias of a table.
     pub fn column_names(&mut self) -> Parsed<Option<NodeId>> {
         if !self.cursor.is_sign(Sign::Open) {
             return Ok(None);
@@ -139,7 +139,7 @@ impl Parser<'_> {
                 | Word::StraightJoin
                 | Word::SqlSmallResult
                 | Word::SqlBigResult => {}
-                // They may be columns.
+                // These two words may also be column names.
                 Word::SqlBufferResult | Word::SqlNoCache if !self.cursor.ends_item(1) => {}
                 _ => break,
             }
@@ -147,7 +147,7 @@ impl Parser<'_> {
         }
         let start_of_list = self.cursor.here();
         let list = self.list(NodeKind::SelectList, |parser| {
-            // A star by itself comes first or not at all.
+            // An unqualified `*` is valid only as the first item.
             match parser.cursor.is_sign(Sign::Star) && parser.cursor.here() == start_of_list {
                 true => parser.leaf(NodeKind::Star),
                 false => parser.select_item(),
@@ -236,7 +236,7 @@ impl Parser<'_> {
         self.clause(Word::Having, NodeKind::Having)
     }
 
-    /// A word with one expression behind it.
+    /// Parses an optional clause that consists of `word` and one expression.
     fn clause(&mut self, word: Word, kind: NodeKind) -> Parsed<Option<NodeId>> {
         let start = self.cursor.here();
         if !self.cursor.accept(word) {
@@ -301,7 +301,7 @@ impl Parser<'_> {
             .map(Some)
     }
 
-    /// Numbers and parameters; a variable only in stored programs.
+    /// Parses a value of LIMIT: a number or a parameter. MySQL allows a variable only in stored programs.
     fn limit_value(&mut self) -> Parsed {
         match self.cursor.what() {
             What::Plain(TokenKind::Number)
@@ -368,7 +368,7 @@ impl Parser<'_> {
         Ok(into)
     }
 
-    /// Makes a node reach from `start` to here.
+    /// Extends a node's span from `start` to the last consumed token.
     pub fn reach(&mut self, id: NodeId, start: u32) {
         let end = self.cursor.end_of_last();
         let node = &mut self.nodes[id];
@@ -397,7 +397,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Whether what stands here makes a query of the parentheses in front of it.
+    /// Whether the next word, such as UNION or ORDER, shows that the preceding parentheses are part of a query.
     pub fn continues_query(&self) -> bool {
         set_operator(self.word()).is_some()
             || matches!(
@@ -406,7 +406,7 @@ impl Cursor<'_> {
             )
     }
 
-    /// Steps over `UNION ALL`. Returns whether rows that are alike become one.
+    /// Consumes a set operator with its ALL or DISTINCT. Returns whether duplicate rows are removed.
     fn set_quantifier(&mut self) -> bool {
         self.step();
         let all = self.accept(Word::All);
@@ -424,7 +424,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Whether the next token says how fields and lines are written.
+    /// Whether the next token is a FIELDS or LINES option of INTO OUTFILE.
     fn describes_file(&self) -> bool {
         const WORDS: [&[u8]; 9] = [
             b"BY",

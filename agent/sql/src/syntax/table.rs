@@ -12,7 +12,7 @@ use super::{HEIGHT_MAX, TABLES_MAX};
 use crate::token::TokenKind;
 
 impl Parser<'_> {
-    /// All that stands behind FROM.
+    /// Parses the table list after FROM.
     pub fn tables(&mut self) -> Parsed {
         let around = std::mem::take(&mut self.tables);
         let from = self.list(NodeKind::From, Self::table_reference)?;
@@ -20,12 +20,13 @@ impl Parser<'_> {
         Ok(from)
     }
 
-    /// One item of a FROM list, with all that is joined to it.
+    /// Parses one item of a FROM list, with all tables joined to it.
     pub fn table_reference(&mut self) -> Parsed {
         self.nested(|parser| parser.joined_tables(None))
     }
 
-    /// ON and USING belong to the last join that has none yet. Inner joins that never get one hang on the left.
+    /// Parses a chain of joins. ON and USING belong to the last join without one. Inner joins without any are
+    /// left-associative.
     fn joined_tables(&mut self, first: Option<NodeId>) -> Parsed {
         let first = match first {
             Some(first) => first,
@@ -82,8 +83,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `a JOIN b LEFT JOIN c ON ..` is `(a JOIN b) LEFT JOIN c ON ..`: the last table but one goes into the leftmost place
-    /// of the last one, so that the condition sees it.
+    /// Groups `a JOIN b LEFT JOIN c ON ..` as `(a JOIN b) LEFT JOIN c ON ..`: the second-last table is joined to the
+    /// leftmost table of the last join, so that the condition can refer to it.
     fn join_leftmost(
         &mut self,
         tables: &mut Vec<NodeId>,
@@ -170,7 +171,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `(SELECT ..)`, or tables that belong together. Which of them it is shows only behind the inner parentheses.
+    /// Parses `(SELECT ..)` or a table list in parentheses. If these are nested, only what follows them tells which.
     fn tables_in_parentheses(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.open()?;
@@ -211,7 +212,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Derived { lateral }, start, children)
     }
 
-    /// Only the first argument reads anything; the columns are constants.
+    /// Parses JSON_TABLE. Only its first argument can read columns; the rest is constant, and is skipped.
     fn json_table(&mut self) -> Parsed {
         let start = self.cursor.here();
         self.cursor.step();
@@ -234,7 +235,7 @@ impl Parser<'_> {
         self.finish(NodeKind::TableFunction, start, children)
     }
 
-    /// The name of a table and nothing behind it.
+    /// Parses a table name without an alias, partitions or hints.
     pub fn table_name(&mut self) -> Parsed {
         let start = self.cursor.here();
         let mut children = Children::default();
@@ -299,7 +300,7 @@ impl Parser<'_> {
             self.cursor.expect(Word::By, "BY")?;
         }
         self.cursor.open()?;
-        // PRIMARY is reserved, and an index.
+        // Accept any word: PRIMARY is reserved, but is also an index name.
         while matches!(
             self.cursor.what(),
             What::Word(_) | What::Plain(TokenKind::QuotedName)
@@ -356,7 +357,7 @@ impl Cursor<'_> {
         kind
     }
 
-    /// Words that only new servers reserve are aliases, unless something follows that no alias has behind it.
+    /// Refuses QUALIFY and TABLESAMPLE, which only newer servers reserve, unless the next token shows they are aliases.
     fn refuse_new_clause(&mut self) -> Parsed<()> {
         let name = match self.word() {
             Word::Qualify => "QUALIFY",

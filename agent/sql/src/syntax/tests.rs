@@ -25,7 +25,7 @@ fn parse_in(sql: &str, sql_mode: &str) -> Result<Tree, SyntaxError> {
     )
 }
 
-/// Compares a file with what it should be according to the parser.
+/// Compares a test data file with the content that `actual` computes from it.
 fn check_file(name: &str, actual: impl Fn(&str) -> String) {
     let path = format!("testdata/syntax/{name}");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -40,7 +40,7 @@ fn check_file(name: &str, actual: impl Fn(&str) -> String) {
     assert_eq!(actual.lines().count(), text.lines().count(), "{name}");
 }
 
-/// The same for a file of lines whose last field is what is expected of those before it.
+/// Like `check_file`, for tab-separated lines whose last field is the expected output for the fields before it.
 fn check_lines(name: &str, actual: impl Fn(&[&str]) -> String) {
     check_file(name, |text| {
         let line = |line: &str| {
@@ -66,9 +66,9 @@ fn a_statement_ends_at_its_semicolon() {
     assert!(parse_from(sql, 26, &options, modes).is_err());
 }
 
-/// No server has it.
+/// This is Vitess' syntax, which MySQL does not have.
 #[test]
-fn routers_give_values_of_sequences() {
+fn select_next_values_from_a_sequence_is_parsed() {
     let tree = parse_in("SELECT NEXT 5 VALUES FROM seq", "").unwrap();
     let is_next = |id: &super::NodeId| tree.kind(*id) == super::NodeKind::NextValues;
     assert_eq!(tree.descendants(tree.root()).filter(is_next).count(), 1);
@@ -80,7 +80,7 @@ fn words_that_only_new_servers_reserve_are_names() {
 }
 
 #[test]
-fn depth_has_a_limit() {
+fn too_deep_nesting_is_an_error() {
     let nested = |count: usize| format!("SELECT {}1{}", "(".repeat(count), ")".repeat(count));
     assert!(parse_in(&nested(90), "").is_ok());
     for sql in [

@@ -38,7 +38,7 @@ pub(super) enum Sign {
     Ampersands,
     Tilde,
     Bang,
-    /// `!!`, which servers take for one `!`.
+    /// `!!`, which MySQL reads as one `!`.
     Bangs,
     Assign,
     /// `->`
@@ -54,7 +54,7 @@ pub(super) enum What {
     Word(Word),
     /// A quoted name, a constant, a variable or a placeholder, as the lexer found it.
     Plain(TokenKind),
-    /// An optimizer hint in the only place where servers read it.
+    /// An optimizer hint, in a position where MySQL reads it.
     Hint,
     Sign(Sign),
 }
@@ -66,7 +66,7 @@ pub(super) struct Token {
     pub end: u32,
 }
 
-/// The tokens of the statement that begins at `offset`, up to its semicolon, and an empty one behind them.
+/// The tokens of the statement that begins at `offset`, up to its semicolon, followed by an empty end token.
 pub(super) fn tokens(
     sql: &[u8],
     offset: usize,
@@ -100,7 +100,7 @@ pub(super) fn tokens(
                 end.end = end.start;
                 break;
             }
-            // With nothing in between, every word before and behind a dot is a name.
+            // A word directly before or after a dot is an identifier, never a keyword.
             TokenKind::Word if dot_end == token.span.start || lexer.qualifies() => {
                 What::Word(Word::None)
             }
@@ -134,7 +134,7 @@ pub(super) fn tokens(
     Ok(tokens)
 }
 
-/// Behind the word that begins a statement or a SELECT, and not behind `FOR UPDATE` and `KEY UPDATE`.
+/// Whether a hint may follow: after the first word of a statement or SELECT, but not `FOR UPDATE` or `KEY UPDATE`.
 fn takes_hint(before: &[Token]) -> bool {
     match before {
         [.., first, last] if last.what == What::Word(Word::Update) => {
@@ -174,7 +174,7 @@ fn sign(byte: u8) -> Sign {
     }
 }
 
-/// The sign that a byte makes with the sign right in front of it; `Sign::Other` where a server reads neither one nor two.
+/// The operator that a byte forms with the one right before it. `Sign::Other` if MySQL reads them as an invalid one.
 fn longer_sign(before: &Token, sql: &[u8], at: usize) -> Option<Sign> {
     let What::Sign(first) = before.what else {
         return None;
@@ -197,7 +197,7 @@ fn longer_sign(before: &Token, sql: &[u8], at: usize) -> Option<Sign> {
         (Sign::Arrow, b'>') => Sign::LongArrow,
         (Sign::Bang, b'!') => Sign::Bangs,
         (Sign::Equal | Sign::Greater | Sign::Bang, b'<' | b'=' | b'>' | b'!') => Sign::Other,
-        // Servers take three bytes that begin with `<` together.
+        // MySQL reads up to three operator bytes that begin with `<` as one token.
         (Sign::Less | Sign::LessEqual | Sign::ShiftLeft, b'<' | b'=' | b'>' | b'!') => Sign::Other,
         (Sign::NotEqual, b'<' | b'=' | b'>' | b'!') if begins_with == b'<' => Sign::Other,
         _ => return None,

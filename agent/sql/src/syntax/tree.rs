@@ -3,7 +3,7 @@
 use super::node::{Function, Link, Node, NodeId, NodeKind};
 use crate::token::Span;
 
-/// One statement as nodes. It holds no text: what is asked for by text takes the one that was parsed.
+/// The parse tree of one statement. It holds no text, so methods that need text take the parsed SQL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
     pub(super) nodes: Vec<Node>,
@@ -28,12 +28,12 @@ impl Tree {
         self.node(id).span()
     }
 
-    /// How many nodes there are, those that were given up on the way included.
+    /// The number of nodes, including those that the parser discarded.
     pub fn size(&self) -> usize {
         self.nodes.len()
     }
 
-    /// Nodes on the longest way from the root to a leaf; at most [`super::HEIGHT_MAX`].
+    /// The number of nodes on the longest path from the root to a leaf; at most [`super::HEIGHT_MAX`].
     pub fn height(&self) -> usize {
         usize::from(self.node(self.root).height)
     }
@@ -47,7 +47,7 @@ impl Tree {
         })
     }
 
-    /// The first child that is of such a kind.
+    /// The first child whose kind `is_wanted` accepts.
     pub fn child(&self, id: NodeId, is_wanted: impl Fn(NodeKind) -> bool) -> Option<NodeId> {
         self.children(id).find(|child| is_wanted(self.kind(*child)))
     }

@@ -9,7 +9,7 @@ use super::word::Word;
 use crate::token::TokenKind;
 
 impl Parser<'_> {
-    /// Behind `f(..) OVER`.
+    /// Parses the window after `f(..) OVER`.
     pub fn over(&mut self, call: NodeId) -> Parsed {
         let start = self.nodes[call].start;
         let window = match self.cursor.is_sign(Sign::Open) {

@@ -1,14 +1,14 @@
 //! The keywords of MySQL's query language: which ones the grammar uses, and which may also be identifiers. The
 //! classifier has a separate table, because it needs to distinguish only a few of them.
 
-/// Longer words are never in the table.
+/// No keyword in the table is longer than this.
 const LENGTH_MAX: usize = 24;
 
 /// Whether a word without quotes may be a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Use {
     Name,
-    /// Never a name, but a function's in front of a parenthesis.
+    /// A reserved word that is valid only as a function name, before a parenthesis.
     Function,
     Reserved,
 }
@@ -23,7 +23,7 @@ macro_rules! words {
     ) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(super) enum Word {
-            /// Any name.
+            /// An identifier that is not a keyword.
             None,
             /// A reserved word that the grammar of queries does not have.
             Other,
@@ -56,7 +56,7 @@ macro_rules! words {
     };
 }
 
-// What is reserved says information_schema.keywords of MySQL 9.7, without the words that 8.0 allows as names.
+// The reserved words are those in MySQL 9.7's `information_schema.keywords`, except those that 8.0 allows as names.
 words! {
     names {
         Adddate b"ADDDATE", Against b"AGAINST", Any b"ANY", AnyValue b"ANY_VALUE", At b"AT", Avg b"AVG",
@@ -123,7 +123,7 @@ words! {
     }
 }
 
-/// The word in any case; `Word::None` for whatever the table does not have.
+/// Looks up a keyword, ignoring case. `Word::None` if it is not in the table.
 #[inline]
 pub(super) fn word(text: &[u8]) -> Word {
     if text.len() < 2 || text.len() > LENGTH_MAX {

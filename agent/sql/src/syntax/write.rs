@@ -10,7 +10,7 @@ use super::word::{Use, Word};
 use crate::token::TokenKind;
 
 impl Parser<'_> {
-    /// A whole statement, up to its end.
+    /// Parses a whole statement.
     pub fn statement(&mut self) -> Parsed {
         let start = self.cursor.here();
         let with = self.with()?;
@@ -59,7 +59,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Assignment, start, children)
     }
 
-    /// It has no alias: the word behind it belongs to the statement.
+    /// Parses the target table of an INSERT. It has no alias, so the next word belongs to the statement.
     fn inserted_table(&mut self) -> Parsed {
         let start = self.cursor.here();
         let mut children = Children::default();
@@ -68,7 +68,7 @@ impl Parser<'_> {
         self.finish(NodeKind::Table, start, children)
     }
 
-    /// The only one of a DELETE: its partitions stand behind its alias.
+    /// Parses the table of a single-table DELETE, whose partitions come after its alias.
     fn emptied_table(&mut self) -> Parsed {
         let start = self.cursor.here();
         let mut children = Children::default();
@@ -232,7 +232,7 @@ impl<'p, 'a> WriteParser<'p, 'a> {
             .finish(NodeKind::Delete { ignore }, self.start, self.children)
     }
 
-    /// `a, b.*`
+    /// Parses the targets of a multi-table DELETE: `a, b.*`
     fn targets(&mut self) -> Parsed<()> {
         let targets = self.parser.list(NodeKind::Targets, |parser| {
             let table = parser.table_name()?;
@@ -251,7 +251,7 @@ impl<'p, 'a> WriteParser<'p, 'a> {
 }
 
 impl Cursor<'_> {
-    /// Whether `USING` stands behind the names that follow.
+    /// Whether the following names are followed by `USING`, and so are a DELETE's targets.
     fn lists_targets(&self) -> bool {
         let mut ahead = 0;
         loop {

@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 
 use super::{Inexact, Value, string};
 
-/// A server nests no deeper.
+/// The deepest nesting of a JSON document that MySQL can return.
 const DEPTH_MAX: usize = 101;
-/// A double with at most so many digits, and no exponent, is parsed exactly by every server.
+/// Every server parses a double exactly if it has at most this many digits and no exponent.
 const EXACT_DIGITS: usize = 15;
-/// How the type of VARBINARY is printed. It is the only binary type that a literal has.
+/// How MySQL prints the type of a VARBINARY in JSON. It is the only binary type that a literal can have.
 const VARBINARY: &str = "type15";
 
-/// The text of a document, and the scalars to which a server would give another type or value when it parses that.
+/// A JSON document's text, and the scalars whose type or value would change if a server parsed that text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Document {
     text: Vec<u8>,
-    /// A path without its `$`, and a literal.
+    /// For each scalar to replace: its path without the `$`, and its SQL literal.
     replaced: Vec<(Vec<u8>, String)>,
 }
 
-/// Three lines: the types among all elements of arrays, those among all members of objects, and the text. Each type has the number of its
-/// scalar. The document itself is the first element.
+/// SQL that reads a JSON column as three lines: the types of array elements, the types of object members, and the text.
+/// Each type is keyed by its scalar's ordinal number. The document itself counts as the first element.
 pub(super) fn select(column: &str) -> String {
     let types = |path: &str| {
         format!(
@@ -39,7 +39,7 @@ pub(super) fn select(column: &str) -> String {
 }
 
 impl Document {
-    /// Of what [`select`] gave.
+    /// Parses a field that the expression from [`select`] returned.
     pub(super) fn read(field: &[u8]) -> Result<Self, Inexact> {
         let mut lines = field.splitn(3, |it| *it == b'\n');
         let mut types = || {
@@ -89,7 +89,7 @@ impl Document {
         self.around(&string("utf8mb4", &self.text))
     }
 
-    /// The document, where an expression has its text.
+    /// SQL that builds the document from `text`, an expression for its JSON text.
     pub(super) fn around(&self, text: &str) -> String {
         let parsed = format!("CAST({text} AS JSON)");
         if self.replaced.is_empty() {
@@ -105,14 +105,14 @@ impl Document {
 }
 
 enum Node<'a> {
-    /// As it is printed.
+    /// A scalar, as the server printed it.
     Scalar(&'a [u8]),
     Array(Vec<Node<'a>>),
-    /// Keys keep their quotes and escapes, which a path takes as they are.
+    /// An object. Its keys keep their quotes and escapes, so that they can be used in a path unchanged.
     Object(Vec<(&'a [u8], Node<'a>)>),
 }
 
-/// Reads what a server has printed. `serde_json` would give neither the digits of numbers nor the order of keys.
+/// Parses JSON as MySQL prints it. `serde_json` would keep neither the digits of numbers nor the order of keys.
 struct Parser<'a> {
     text: &'a [u8],
     at: usize,
@@ -176,7 +176,7 @@ impl Types {
     }
 }
 
-/// Goes through a document as a path with `**` does: first all children of a node, then what lies below each of them.
+/// Visits a document in the order of a `**` path: first all children of a node, then the descendants of each.
 struct Walk {
     elements: Types,
     members: Types,
@@ -245,7 +245,7 @@ fn replacement(text: &[u8], kind: Option<&str>) -> Result<Option<String>, Inexac
         return Err(Inexact::Unreadable);
     }
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
-    // The parser makes an integer unsigned where it needs more than 32 bits.
+    // MySQL's JSON parser makes an integer unsigned if it needs more than 32 bits.
     let is_parsed_unsigned = text.parse().is_ok_and(|it: u64| it > u32::MAX.into());
     Ok(match kind {
         None if text.contains('e') || text.contains('.') && digits > EXACT_DIGITS => {
@@ -264,8 +264,8 @@ fn replacement(text: &[u8], kind: Option<&str>) -> Result<Option<String>, Inexac
     })
 }
 
-/// MySQL 8 counts every 32 hours of a TIME as one day when it puts it into JSON, so `TIME'40:00:00'` is stored as 32 hours. The receiving
-/// server is asked whether it does that, and then gets the time that it turns into the wanted one.
+/// SQL for a TIME inside JSON. MySQL 8 counts every 32 hours as one day there, so it stores `TIME'40:00:00'` as 32
+/// hours. The SQL tests whether the receiving server does that, and if so uses the time that becomes the wanted one.
 fn time(text: &str) -> Option<String> {
     const STORED_HOURS_MAX: u32 = 630;
     let sign = if text.starts_with('-') { "-" } else { "" };
@@ -274,7 +274,7 @@ fn time(text: &str) -> Option<String> {
     let for_mysql_8 = match hours {
         0..32 => return Some(format!("TIME'{text}'")),
         32..=STORED_HOURS_MAX => format!("TIME'{sign}{}:{rest}'", hours / 24 * 32 + hours % 24),
-        // No time gives this one, so the statement must fail: the text is not valid JSON.
+        // No TIME is stored as this value, so make the statement fail with invalid JSON.
         _ => "CAST(JSON_TYPE(CONCAT('x')) AS TIME)".to_owned(),
     };
     Some(format!(
@@ -282,7 +282,7 @@ fn time(text: &str) -> Option<String> {
     ))
 }
 
-/// A server breaks its lines after 76 characters.
+/// Decodes MySQL's base64, which has a line break after every 76 characters.
 fn base64(text: &str) -> Result<Vec<u8>, Inexact> {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let (mut bytes, mut bits, mut count) = (Vec::new(), 0_usize, 0);
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn types_are_numbered_as_a_server_walks() {
+    fn scalars_are_numbered_in_the_order_that_mysql_visits_them() {
         let found = replaced(
             r#"{"2": "DECIMAL", "5": "TIME"}"#,
             r#"{"2": "BLOB", "3": "DECIMAL", "4": "UNSIGNED INTEGER", "5": "DATE"}"#,
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_would_change_is_replaced() {
+    fn only_scalars_that_parsing_would_change_are_replaced() {
         let plain = r#"[19.9, -5000000000, "2020-01-01", "base64:type252:AA==", true, null, {}]"#;
         assert_eq!(replaced("{}", "{}", plain).unwrap(), "");
         assert_eq!(
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn long_times_allow_for_what_mysql_8_makes_of_them() {
+    fn times_of_32_hours_or_more_are_adjusted_for_mysql_8() {
         assert_eq!(time("-31:59:59.5").unwrap(), "TIME'-31:59:59.5'");
         for (stored, sent) in [
             ("32:00:00", "TIME'40:00:00')"),
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_literal_is_named() {
+    fn opaque_scalars_and_malformed_documents_are_errors() {
         let blob = replaced(r#"{"1": "BLOB"}"#, "{}", r#""base64:type252:AA==""#);
         assert_eq!(blob, Err(Inexact::OpaqueJson("252".to_owned())));
         for (elements, text) in [

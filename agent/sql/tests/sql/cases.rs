@@ -30,7 +30,7 @@ const FAMILIES: [&str; 10] = [
 ];
 
 #[test]
-fn every_case_says_what_is_expected() {
+fn every_case_file_matches_its_expected_output() {
     let folder = Path::new("testdata");
     let rewrites = std::env::var_os("VT_REWRITE_CASES").is_some();
     let mut wrong = String::new();
@@ -62,7 +62,7 @@ fn every_case_says_what_is_expected() {
     );
 }
 
-/// The file as it should be.
+/// The case file's content, with the actual output for each case.
 fn run(family: &str, text: &str) -> String {
     let blocks = text
         .trim_end()
@@ -147,7 +147,7 @@ fn describe(out: &mut String, statement: &Statement, sql: &[u8]) {
     let _ = write!(out, "\n  plan: {}", Plan::unsharded(statement));
 }
 
-/// The kind with names in place of ranges.
+/// Formats a `Kind` with names in place of spans.
 fn kind(kind: &Kind, name: &dyn Fn(Span) -> String) -> String {
     match kind {
         Kind::CreateDatabase {

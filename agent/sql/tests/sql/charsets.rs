@@ -13,8 +13,8 @@ fn count(sql: &[u8], charset: &str) -> usize {
 }
 
 #[test]
-fn trail_bytes_are_not_punctuation() {
-    // The text, the character set, the statements in it, the statements in it when read as latin1.
+fn the_second_byte_of_a_character_is_not_read_as_a_quote_or_backslash() {
+    // The SQL, its character set, its number of statements, and that number when it is read as latin1.
     let cases: [(&[u8], &str, usize, usize); 7] = [
         (b"SELECT '\x81\x5C'; SELECT 2", "gbk", 2, 1),
         (b"SELECT '\x83\x5C'; SELECT 2", "sjis", 2, 1),
@@ -23,7 +23,7 @@ fn trail_bytes_are_not_punctuation() {
         (b"SELECT '\x81\x30\x81\x30'; SELECT 2", "gb18030", 2, 2),
         // A lone lead byte before a quote does not swallow it.
         (b"SELECT '\x81'; SELECT 2", "gbk", 2, 2),
-        // A backslash takes one byte, and the other one is a backslash again.
+        // A backslash escapes only one byte, so the character's second byte is a backslash again.
         (b"SELECT '\\\x81\x5C'; SELECT 2", "gbk", 1, 1),
     ];
     for (sql, charset, as_it_is, as_latin1) in cases {
@@ -32,18 +32,18 @@ fn trail_bytes_are_not_punctuation() {
     }
 }
 
-/// What a server finds of `stock.t` in each of these.
+/// Each case says whether MySQL finds the table `stock.t` in the SQL.
 #[test]
-fn names_end_where_a_server_ends_them() {
+fn names_end_at_the_same_byte_as_in_mysql() {
     let cases: [(&[u8], &str, bool); 12] = [
-        // Blanks, and letters of others.
+        // Bytes that are whitespace in one character set, and letters in others.
         (b"SELECT\xA0c FROM\xA0stock.t", "latin1", true),
         (b"SELECT @a\xA0, c FROM\xA0stock.t", "greek", true),
         (b"SELECT 1\xA0, c FROM stock.\xA0t", "latin1", true),
         (b"SELECT\xFFc FROM\xFFstock.t", "cp866", true),
         (b"SELECT c FROM stock\xFF.t", "cp1251", false),
         (b"SELECT 1 --\xA0' \n, c FROM stock.t -- '", "latin1", true),
-        // The second byte of a character is no quote, but where bytes are taken by themselves.
+        // The second byte of a character is not a quote, except where MySQL reads byte by byte.
         (b"SELECT 1 a\x81` , c FROM stock.t -- `", "gbk", true),
         (b"SELECT 1\x81` , c FROM stock.t -- `", "gbk", false),
         (b"SELECT @a\x81` , c FROM stock.t -- `", "gbk", true),
@@ -81,7 +81,7 @@ fn constants_end_at_blanks_of_the_character_set() {
 }
 
 #[test]
-fn sql_mode_is_read_by_its_words() {
+fn sql_mode_flags_match_only_as_whole_words() {
     let options = |mode: &str| LexOptions::default().with_sql_mode(mode.as_bytes());
     assert!(options("STRICT_TRANS_TABLES,ansi_quotes").ansi_quotes);
     assert!(options("REAL_AS_FLOAT,ANSI").ansi_quotes);
@@ -95,7 +95,7 @@ fn sql_mode_is_read_by_its_words() {
 }
 
 #[test]
-fn names_keep_bytes_that_are_no_text() {
+fn names_keep_bytes_that_are_not_valid_utf8() {
     let sql = b"SELECT * FROM `\xFF\xFE`.t";
     let statement = classify(sql, &LexOptions::default());
     assert_eq!(statement.schemas[0].name_of(sql).as_ref(), b"\xFF\xFE");

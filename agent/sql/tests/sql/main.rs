@@ -1,4 +1,4 @@
-//! Tests of the planner's public API. They use no server.
+//! Tests of this crate's public API. They use no server.
 
 mod cases;
 mod charsets;

@@ -12,19 +12,19 @@ use vt_proto::gtid::{GtidSet, GtidSource};
 use vt_wire::binlog::{BinlogWalker, EVENT_HEADER_LENGTH, EventHeader, MAGIC, TransactionId, Walk};
 
 const INDEX: &str = "binlog.index";
-/// Takes the index' place when that changes.
+/// The temporary file that replaces the binary log index when mysqld rewrites it.
 const NEXT_INDEX: &str = "binlog.index_crash_safe";
 /// Bytes read at once while walking over a file: events are small, and a read for each would be slow.
 const WINDOW_LENGTH: usize = 1 << 20;
-/// Files looked at, newest first, for the last transaction that was kept; more would be a server without own writes.
+/// How many files are searched, newest first, for the last surviving transaction that this server wrote.
 const FILES_MAX: usize = 10_000;
 
-/// The part of the last file that is to go.
+/// The part of the last binary log file that is to be truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tail {
     pub path: PathBuf,
     pub server_uuid: String,
-    /// Where its first transaction begins.
+    /// The offset of the tail's first transaction.
     pub offset: u64,
     pub end: u64,
     pub gtids: GtidSet,
@@ -42,7 +42,7 @@ impl Tail {
         self.end - self.offset
     }
 
-    /// Copies the tail behind the file's format description, so that it can be read alone; on disk when this returns.
+    /// Writes the file's format description and then the tail to `target`, so that it is readable alone, and syncs it.
     pub fn copy_to(&self, target: &Path) -> io::Result<()> {
         let mut source = File::open(&self.path)?;
         let mut header = [0; MAGIC.len() + EVENT_HEADER_LENGTH];
@@ -59,8 +59,8 @@ impl Tail {
     }
 }
 
-/// The tail of `uuid`'s transactions that are not in `kept`; the error says why it cannot be cut.
-/// An empty `kept` is no missing knowledge: it is what remains of a first epoch that never opened.
+/// Finds the tail of `uuid`'s transactions that are not in `kept`. The error says why it cannot be truncated. An empty
+/// `kept` does not mean unknown: it results from a first epoch that never accepted writes.
 pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<Tail>, String> {
     let files = list(mysql_dir).map_err(|error| format!("{INDEX} cannot be read: {error}"))?;
     let mut tail = None;
@@ -93,7 +93,7 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
             }
             (_, None) => {}
         }
-        // Own transactions are in the order of their numbers: before one that was kept, all were.
+        // A server logs its own transactions in GTID order, so all those before a surviving one also survived.
         if found.has_kept {
             break;
         }
@@ -101,7 +101,7 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
     Ok(tail)
 }
 
-/// What names all files, the oldest first. Where mysqld was killed over exchanging it, the one that mysqld takes at its next start.
+/// The binary log index. If mysqld was killed while replacing it, the file that mysqld uses at its next start.
 pub fn index(mysql_dir: &Path) -> PathBuf {
     let [index, next] = [INDEX, NEXT_INDEX].map(|name| mysql_dir.join(name));
     match !index.exists() && next.exists() {
@@ -117,7 +117,7 @@ pub fn list(mysql_dir: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    // Relative to the data directory, as `./binlog.000001`.
+    // Entries are relative to the data directory, such as `./binlog.000001`.
     Ok(index
         .lines()
         .filter(|line| !line.is_empty())
@@ -125,18 +125,18 @@ pub fn list(mysql_dir: &Path) -> io::Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// What one file holds of a server.
+/// The result of scanning one binary log file for a server's own transactions.
 struct FileSummary {
     has_kept: bool,
     lost: Option<Lost>,
-    /// The file's length: half an event at its end belongs to the tail.
+    /// The file's length. An incomplete event at its end is part of the tail.
     end: u64,
 }
 
 struct Lost {
     offset: u64,
     gtids: GtidSet,
-    /// Something else comes behind: it is no tail.
+    /// Other transactions follow the lost ones, so they are not a tail that can be truncated.
     is_followed: bool,
 }
 
@@ -215,7 +215,7 @@ impl Window {
         }
     }
 
-    /// Exactly these bytes; fewer only where the file ends.
+    /// Returns `length` bytes at `offset`, or fewer at the end of the file.
     fn read(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let wanted_end = offset + length as u64;
         let has_all = offset >= self.start && wanted_end <= self.start + self.bytes.len() as u64;

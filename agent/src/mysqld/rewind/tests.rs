@@ -62,7 +62,7 @@ async fn rows(conn: &mut AdminConn) -> String {
 }
 
 #[tokio::test]
-async fn what_nobody_acknowledged_is_cut_off_and_kept_apart() {
+async fn unacknowledged_transactions_are_truncated_and_saved() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
     let waiting = blocked_insert(&tablet).await;
@@ -84,7 +84,7 @@ async fn what_nobody_acknowledged_is_cut_off_and_kept_apart() {
     let metadata = fs::read_to_string(lost.directory.join("metadata.json")).unwrap();
     assert!(metadata.contains(&lost.gtids.to_string()), "{metadata}");
     assert_eq!(cut().await.unwrap(), Rewind::Nothing);
-    // What hosts report of it is exactly what vanished.
+    // The host reports exactly the truncated transactions as lost.
     let listed = list(&tablet.layout().lost_dir());
     let [only] = listed.kept.as_slice() else {
         panic!("{listed:?}");
@@ -101,7 +101,7 @@ async fn what_nobody_acknowledged_is_cut_off_and_kept_apart() {
 }
 
 #[tokio::test]
-async fn without_a_cut_the_row_would_appear_and_what_is_no_tail_is_not_cut() {
+async fn a_restart_commits_the_unacknowledged_row_which_then_requires_a_clone() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
     let waiting = blocked_insert(&tablet).await;
@@ -118,7 +118,7 @@ async fn without_a_cut_the_row_would_appear_and_what_is_no_tail_is_not_cut() {
         .await
         .unwrap();
     assert!(matches!(found, Rewind::NeedsClone { .. }), "{found:?}");
-    // The same where nothing was kept.
+    // An empty set of surviving transactions also requires a clone.
     let nothing = GtidSet::new();
     let found = rewind(tablet.layout(), &tablet.binaries, &nothing, Epoch(3))
         .await
@@ -127,7 +127,7 @@ async fn without_a_cut_the_row_would_appear_and_what_is_no_tail_is_not_cut() {
 }
 
 #[tokio::test]
-async fn what_a_start_has_committed_before_it_was_ended_is_not_cut() {
+async fn a_tail_that_a_killed_start_may_have_committed_is_not_truncated() {
     let tablet = TestTablet::up("zone1-100").await;
     let kept = lonely_primary(&tablet).await;
     let waiting = blocked_insert(&tablet).await;
@@ -136,7 +136,7 @@ async fn what_a_start_has_committed_before_it_was_ended_is_not_cut() {
     tablet.start().await;
     drop(tablet.admin().await);
     tablet.kill().await;
-    // As if it had been killed between its recovery and its first own binary log file.
+    // Simulates a kill of mysqld between crash recovery and the creation of its new binary log file.
     let mysql_dir = &tablet.layout().mysql_dir;
     let index = mysql_dir.join("binlog.index");
     let files = fs::read_to_string(&index).unwrap();
@@ -149,14 +149,14 @@ async fn what_a_start_has_committed_before_it_was_ended_is_not_cut() {
         panic!("the row stays, and its number would be given again");
     };
     assert!(why.contains("may have committed"), "{why}");
-    // For people all the same.
+    // The transactions are still saved for the operator.
     let lost = fs::read_dir(tablet.layout().lost_dir()).unwrap();
     assert_eq!(lost.count(), 1);
 }
 
-/// A first primary that was deposed before its first commit was acknowledged. In a set of two, a copy could never replace the cut.
+/// A first primary is deposed before any commit is acknowledged. With two tablets, a clone is no alternative.
 #[tokio::test]
-async fn the_tail_of_an_epoch_that_kept_nothing_is_cut() {
+async fn the_tail_is_truncated_even_if_no_transaction_of_the_epoch_survived() {
     let tablet = TestTablet::up("zone1-100").await;
     let waiting = tablet
         .write_unacknowledged("CREATE DATABASE d".to_owned())

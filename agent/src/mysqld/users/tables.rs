@@ -15,12 +15,12 @@ type PrivilegeNames = &'static [&'static str];
 
 const NOTHING: PrivilegeNames = &[];
 const READ: PrivilegeNames = &["SELECT"];
-/// MySQL asks for UPDATE for a locking read, too.
+/// MySQL also requires UPDATE for a locking read.
 const UPDATE: PrivilegeNames = &["SELECT", "UPDATE"];
 const CHANGE: PrivilegeNames = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 /// Routers empty a lookup table after a TRUNCATE of its owner.
 const CLEAR: PrivilegeNames = &["SELECT", "DELETE"];
-/// If they have created it, they also give it the new types of the owner's columns.
+/// If routers created the lookup table, they also alter it when the types of the owner's columns change.
 const RETYPE: PrivilegeNames = &["SELECT", "DELETE", "ALTER"];
 
 /// The privileges that the rights `read`, `write` and `ddl` need.
@@ -31,7 +31,7 @@ struct Needed {
     ddl: PrivilegeNames,
 }
 
-/// One such table in one shard, and the privileges on it that users of the vschema's keyspace need.
+/// A sequence or lookup table in one shard, and the privileges that users of the keyspace need on it.
 #[derive(Debug)]
 pub(super) struct Used {
     pub schema: String,
@@ -40,7 +40,7 @@ pub(super) struct Used {
 }
 
 impl Used {
-    /// For a user with these rights in the keyspace or on the table that uses it.
+    /// The privileges needed by a user with these rights on the keyspace or table that uses this table.
     pub(super) fn privileges(&self, rights: Rights) -> impl Iterator<Item = &'static str> {
         let all = [
             (rights.read, self.needed.read),
@@ -60,7 +60,7 @@ pub(super) struct Vschemas<'a> {
     by_keyspace: BTreeMap<&'a str, Vec<Keyspace>>,
 }
 
-/// The schemas of a keyspace's shards. The rights must be there before a workflow switches to other ones.
+/// The schemas of a keyspace's shards, and those that a workflow will switch to, which need the grants beforehand.
 pub(super) fn schemas_of(route: &KeyspaceRoute) -> impl Iterator<Item = &String> {
     let coming = route.workflows.iter().flat_map(|it| &it.other_schemas);
     route.shards.iter().map(|it| &it.schema).chain(coming)
@@ -80,7 +80,7 @@ impl<'a> Vschemas<'a> {
         }
     }
 
-    /// What a user needs who has rights in this keyspace or on this table.
+    /// The sequences and lookup tables needed by a user with rights on this keyspace or table.
     pub(super) fn used_by(&self, place: &GrantScope) -> Vec<Used> {
         let Some(keyspace) = place.keyspace().map(KeyspaceName::as_str) else {
             return Vec::new();
@@ -93,7 +93,7 @@ impl<'a> Vschemas<'a> {
                 };
                 // Rights in the whole keyspace cover its own tables.
                 let own = Some(keyspace).filter(|_| place.is_table());
-                // Only in keyspaces, so never in a schema of the system.
+                // Only tables in keyspaces qualify, so a system schema is never granted.
                 let route = (name.keyspace.as_deref().or(own))
                     .and_then(|it| self.snapshot.keyspace(it))
                     .filter(|_| check_table_name(&name.table).is_ok());
@@ -114,7 +114,7 @@ fn named_by(vschema: &Keyspace, place: &GrantScope) -> Vec<(String, Needed)> {
         GrantScope::Table(_, table) => Some(table),
         _ => None,
     };
-    // The servers may ignore case. They do not if the vschema has both spellings.
+    // Match case-insensitively, as the servers may, unless the vschema has the exact spelling.
     let is_meant = |name: &String| {
         only.is_none_or(|it| {
             it == name || !vschema.tables.contains_key(it) && NameCase::Insensitive.same(it, name)

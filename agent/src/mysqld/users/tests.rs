@@ -25,7 +25,7 @@ fn account(name: &str, grants: &[(&str, &str)]) -> Account {
 }
 
 #[test]
-fn rights_are_added_first_and_taken_away_last() {
+fn privileges_are_granted_first_and_revoked_last() {
     let reader = account("o'hara", &[("shop", "read")]);
     let fresh = reader.grants(&Held::default());
     assert_eq!(
@@ -61,8 +61,8 @@ fn rights_are_added_first_and_taken_away_last() {
 }
 
 #[test]
-fn the_agents_accounts_are_no_users() {
-    // In the order of a snapshot.
+fn users_with_reserved_account_names_get_no_account() {
+    // Sorted as in a routing snapshot.
     let names = [
         "VT_admin",
         "app",

@@ -16,9 +16,9 @@ use crate::{
     replication::{control, semisync},
 };
 
-/// A replica makes them too, so that a failover finds them: past the binary log, and closed again afterwards.
+/// Replicas create the accounts too, ready for a failover: without binary logging, and read-only again afterwards.
 #[tokio::test]
-async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
+async fn accounts_are_created_on_a_read_only_server_without_binary_logging() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     let executed = "SELECT @@GLOBAL.gtid_executed";
@@ -26,7 +26,7 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     let password = &tablet.passwords.replication;
     let others = ["vtr_zone1-101", "vtr_zone1-102"].map(str::to_owned);
     for open in [&others[..1], &others[..], &others[..]] {
-        // A busy mysqld may take long to notice that the session of the call before has ended.
+        // A busy mysqld may be slow to notice that the previous call's session has ended.
         let settled = eventually("the end of that session", async || {
             let settled = settle(tablet.admin().await, &mut admin, open, password).await;
             (!matches!(settled, Err(AccountsError::Busy))).then_some(settled)
@@ -42,7 +42,7 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     assert_eq!(value(&mut admin, executed).await, before);
     let closed = "SELECT CAST(@@GLOBAL.super_read_only AS CHAR)";
     assert_eq!(value(&mut admin, closed).await, "1");
-    // Whatever an earlier call still does in mysqld comes first.
+    // A call must not overtake statements of an earlier call that are still running in mysqld.
     let mut earlier = tablet.admin().await;
     eventually("the end of the last call's session", async || {
         let taken = earlier.rows::<Option<u8>>(ONE_AT_A_TIME).await.unwrap();
@@ -56,9 +56,9 @@ async fn accounts_are_made_on_a_closed_server_and_leave_no_trace_in_its_log() {
     assert!(matches!(late, Err(AccountsError::Busy)), "{late:?}");
 }
 
-/// Names of locks are the same for everybody.
+/// Lock names are global, so any client can take the agent's lock.
 #[tokio::test]
-async fn a_client_that_takes_the_lock_keeps_nobody_from_being_locked_out() {
+async fn a_client_that_holds_the_agents_accounts_lock_is_killed() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut client = tablet.login(APP_USER, &tablet.passwords.app).await;
     let taken = client.query_first(ONE_AT_A_TIME).await.unwrap();
@@ -99,7 +99,7 @@ async fn acknowledging_pair() -> (TestTablet, TestTablet) {
 }
 
 #[tokio::test]
-async fn who_is_locked_out_acknowledges_nothing_until_it_is_let_in() {
+async fn a_locked_out_replica_acknowledges_nothing_until_it_is_unlocked() {
     let (source, replica) = acknowledging_pair().await;
     let (mut ours, mut theirs) = (source.admin().await, replica.admin().await);
     let replicas = ["vtr_z-2".to_owned()];
@@ -110,7 +110,7 @@ async fn who_is_locked_out_acknowledges_nothing_until_it_is_let_in() {
          WHERE variable_name = 'Rpl_semi_sync_source_clients'";
     assert_eq!(value(&mut ours, clients).await, "0");
 
-    // It tries again and again, in vain; a commit waits meanwhile, and locking waits for no commit.
+    // The replica's reconnects fail, so a commit waits. Locking accounts does not wait for that commit.
     let mut writer = source.admin().await;
     let waiting = tokio::spawn(async move {
         let insert = "INSERT INTO d.t VALUES (2)";
@@ -131,7 +131,7 @@ async fn who_is_locked_out_acknowledges_nothing_until_it_is_let_in() {
     settled.await.unwrap();
     waiting.await.unwrap().unwrap();
 
-    // The tablet was deleted, and its mysqld runs.
+    // The replica's tablet was deleted, but its mysqld is still running.
     assert_eq!(value(&mut ours, DUMPS).await, "1");
     let others = ["vtr_z-3".to_owned()];
     let settled = settle(source.admin().await, &mut ours, &others, password);
@@ -139,7 +139,7 @@ async fn who_is_locked_out_acknowledges_nothing_until_it_is_let_in() {
     assert_eq!(value(&mut ours, DUMPS).await, "0");
 }
 
-/// It read its account before the lock and may pass after it.
+/// Such a login may have read its account before the lock, and could succeed after it.
 #[tokio::test]
 async fn a_login_that_began_before_the_lock_is_waited_for() {
     let source = TestTablet::up("z-1").await;

@@ -3,9 +3,9 @@
 use super::*;
 use crate::mysqld::testing::{TestTablet, value};
 
-/// As it is when a replica becomes primary: closed, and nothing of it is written anywhere.
+/// The server is read-only, as during a promotion, and the rotation must not be logged as a transaction.
 #[tokio::test]
-async fn a_long_binary_log_is_ended_and_a_short_one_goes_on() {
+async fn only_a_large_binary_log_is_rotated() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     let executed = "SELECT @@GLOBAL.gtid_executed";

@@ -22,7 +22,7 @@ fn wanted(users: &[(&str, &[(&str, &str)])]) -> Vec<Account> {
     wanted_with(users, None)
 }
 
-/// With this vschema of `shop`.
+/// The accounts for these users, if the keyspace `shop` has this vschema.
 fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<Account> {
     let keyspace = |name: &str, vschema: Option<&str>| {
         Arc::new(KeyspaceRoute {
@@ -62,7 +62,7 @@ fn wanted_with(users: &[(&str, &[(&str, &str)])], vschema: Option<&str>) -> Vec<
     accounts(&snapshot, &[])
 }
 
-/// Settles as often as there is something left, and tells how often.
+/// Calls `settle` until nothing is left to do, and returns the number of calls.
 async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints) -> u32 {
     let socket = tablet.layout().socket();
     let secrets = Secrets {
@@ -75,7 +75,7 @@ async fn settle_all(tablet: &TestTablet, wanted: &[Account], known: &mut Prints)
         turns += 1;
         let settled = settle(tablet.admin().await, &mut spare, wanted, &secrets, known).await;
         match settled {
-            // A busy mysqld may take long to notice that the session of the call before has ended.
+            // A busy mysqld may be slow to notice that the previous call's session has ended.
             Err(AccountsError::Busy) => None,
             settled => (settled.unwrap() == Left::Nothing).then_some(()),
         }
@@ -99,7 +99,7 @@ async fn may(conn: &mut Conn, statement: &str) -> bool {
     conn.query_drop(statement).await.is_ok()
 }
 
-/// The grants come before the tables are there, and go with the vschema.
+/// The privileges are granted before the tables exist, and revoked when the vschema is removed.
 async fn sequences_and_lookups_need_no_other_right(tablet: &TestTablet, known: &mut Prints) {
     let vschema = r#"{"sharded": true,
         "vindexes": {
@@ -194,7 +194,7 @@ async fn users_have_their_rights_and_no_more() {
     assert!(may(&mut all, "SELECT * FROM other.t").await);
     assert!(!may(&mut all, "SELECT * FROM mysql.user").await);
 
-    // Other rights come with another password; the former one goes on for routers that have not heard of them.
+    // New rights come with a new password. The old one stays valid for routers that do not know the change yet.
     let second = wanted(&[("app", &[("other", "read")])]);
     assert!(Conn::new(options(&tablet, &second[0])).await.is_err());
     settle_all(&tablet, &second, &mut known).await;
@@ -208,7 +208,7 @@ async fn users_have_their_rights_and_no_more() {
         "dropped"
     );
 
-    // What it made goes on to work without it.
+    // A removed user that is a definer is locked, not dropped. Accounts that no agent created are left alone.
     admin.carry_out(&["CREATE USER x IDENTIFIED BY 'x'"]).await;
     settle_all(&tablet, &[], &mut known).await;
     assert!(Conn::new(options(&tablet, &second[0])).await.is_err());
@@ -262,9 +262,9 @@ async fn rights_on_many_tables_are_granted_in_turns(tablet: &TestTablet, known: 
     }
 }
 
-/// Somebody with all rights has changed what is the agents' to keep, on a replica, whose binary log must not tell of it.
+/// An administrator has changed managed accounts on a replica. The repair must not appear in its binary log.
 #[tokio::test]
-async fn accounts_restore_themselves_and_leave_no_trace() {
+async fn changed_accounts_are_repaired_without_binary_logging() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     let mut known = Prints::new();
@@ -312,11 +312,10 @@ async fn accounts_restore_themselves_and_leave_no_trace() {
     assert_eq!(value(&mut admin, closed).await, "1");
 }
 
-/// The routers would tell the first client that it may not use its keyspace.
 /// After a clone all passwords look changed. A busy replica often cannot be made read-only again in time, and each
-/// attempt stalls its applier: were the passwords set anew each time, it would never catch up.
+/// attempt stalls its applier. If every attempt set the passwords again, it would never catch up.
 #[tokio::test]
-async fn an_attempt_that_fails_later_does_not_repair_an_account_again() {
+async fn an_account_is_not_repaired_again_after_an_attempt_that_failed_later() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut users = wanted(&[("app", &[("shop", "read")]), ("other", &[])]);
     settle_all(&tablet, &users, &mut Prints::new()).await;
@@ -350,7 +349,7 @@ async fn an_attempt_that_fails_later_does_not_repair_an_account_again() {
 }
 
 #[tokio::test]
-async fn nobody_gets_in_before_the_account_has_its_rights() {
+async fn a_login_is_refused_until_the_account_has_its_privileges() {
     let tablet = TestTablet::up("zone1-100").await;
     let users = wanted(&[("app", &[("shop", "read")])]);
     let create = users[0].create(&tablet.passwords.app);
@@ -361,9 +360,9 @@ async fn nobody_gets_in_before_the_account_has_its_rights() {
     Conn::new(options(&tablet, &users[0])).await.unwrap();
 }
 
-/// A server that was moved in by CLONE keeps its definers.
+/// A server that was migrated in by CLONE keeps the accounts of its definers.
 #[tokio::test]
-async fn an_account_of_an_old_server_becomes_that_of_the_user() {
+async fn an_existing_account_from_a_migrated_server_is_taken_over_for_the_user() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     admin
@@ -395,7 +394,7 @@ async fn an_account_of_an_old_server_becomes_that_of_the_user() {
 }
 
 #[tokio::test]
-async fn an_account_that_cannot_be_changed_keeps_no_other_from_it() {
+async fn an_account_that_cannot_be_changed_does_not_block_changes_to_others() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     let rights = &[("shop", "read")];
@@ -425,9 +424,9 @@ async fn an_account_that_cannot_be_changed_keeps_no_other_from_it() {
     .unwrap();
 }
 
-/// As 9ad0ab6 made it.
+/// The test sets up the internal accounts as commit 9ad0ab6 created them.
 #[tokio::test]
-async fn tablets_of_the_first_version_get_users_too() {
+async fn user_accounts_are_also_created_on_tablets_from_the_first_version() {
     let tablet = TestTablet::up("zone1-100").await;
     let mut admin = tablet.admin().await;
     admin

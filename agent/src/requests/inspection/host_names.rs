@@ -20,14 +20,14 @@ use crate::config::Config;
 
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// Connections between the programs wait no longer.
+/// A slower DNS lookup counts as failed, because connections between Vitrail's programs wait no longer.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
-/// Of a large cluster, each agent checks its own replica set and some of the others.
+/// The most host names to check. In a large cluster, each agent checks its own replica set and some others.
 const NAMES_MAX: usize = 32;
-/// Each lookup keeps a thread until the resolver gives up.
+/// The most concurrent DNS lookups. Each blocks a thread until the resolver gives up.
 const LOOKUPS_MAX: usize = 4;
 
-/// The coordinators first, then the tablets of this agent's replica set, then those of the others.
+/// The host names to check: the coordinators, then the tablets of this agent's replica set, then the others.
 fn to_check(config: &Config, routing: &RoutingSnapshot) -> Vec<String> {
     let own = config.tablet.as_ref().map(|it| &it.0.replica_set);
     let mut sets = Vec::from_iter(&routing.replica_sets);
@@ -43,7 +43,7 @@ fn to_check(config: &Config, routing: &RoutingSnapshot) -> Vec<String> {
     names.take(NAMES_MAX).cloned().collect()
 }
 
-/// Publishes the names that do not resolve in time. It never returns.
+/// Periodically publishes the host names that do not resolve in time. Never returns.
 pub async fn check(config: Config, topology: Topology, found: watch::Sender<Vec<String>>) {
     sleep(FIRST_PAUSE).await;
     loop {
@@ -59,7 +59,7 @@ pub async fn check(config: Config, topology: Topology, found: watch::Sender<Vec<
     }
 }
 
-/// The address by which this host reaches the coordinators. It sends nothing.
+/// The local address from which this host reaches the coordinators. No packet is sent.
 fn own_address(config: &Config) -> Option<IpAddr> {
     let mut coordinators = config.coordinators.iter();
     let first = coordinators.find_map(|it| Some((it.host.parse::<IpAddr>().ok()?, it.port)))?;
@@ -68,18 +68,18 @@ fn own_address(config: &Config) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// Where Prometheus finds this agent.
+/// The URL at which Prometheus can reach this agent.
 pub(super) fn http_url(config: &Config) -> Option<String> {
     let listen = config.http_listen;
     let is_plain = config.tls.is_none() || listen.ip().is_loopback();
     let scheme = if is_plain { "http" } else { "https" };
     let address = match &config.tablet {
-        // Its certificate names that host.
+        // Use the tablet's host, because the agent's certificate names it.
         Some((tablet, _)) if !listen.ip().is_loopback() && !tablet.host.contains(':') => {
             format!("{}:{}", tablet.host, listen.port())
         }
         _ if listen.ip().is_unspecified() => {
-            // By the host's name unless a coordinator has an address, because a lookup could outlast the leader's patience.
+            // Use the host's name unless a coordinator is given by IP address: DNS could exceed the leader's timeout.
             let host = own_address(config).map(|it| SocketAddr::new(it, listen.port()).to_string());
             host.or_else(|| {
                 Some(format!(

@@ -13,7 +13,7 @@ use crate::{
     replication::{accounts, control},
 };
 
-/// What a client runs on the replica, and the statement of the source that waits for it there.
+/// Pairs of a client's statements on the replica, and a statement from the source that they block there.
 const CONFLICTS: [(&[&str], &str); 3] = [
     (&["BEGIN", "SELECT * FROM d.t"], "ALTER TABLE d.t ADD c INT"),
     (
@@ -60,7 +60,7 @@ async fn clients_that_block_the_applier_are_ended_and_others_are_not() {
     for statement in ["BEGIN", "SELECT * FROM d.other"] {
         bystander.query_drop(statement).await.unwrap();
     }
-    // The name of the host's own user protects no application.
+    // An application user that is named root is killed like any other.
     theirs
         .carry_out(&[
             "SET SESSION sql_log_bin = 0",

@@ -72,7 +72,7 @@ impl Pair {
         }
     }
 
-    /// Lets the replica connect anew, acknowledging or not, and waits until the source has nothing more to send.
+    /// Reconnects the replica, with or without semi-sync, and waits until the source has nothing more to send.
     async fn connect(&mut self, acknowledges: bool) {
         let beats = "SELECT CAST(count_received_heartbeats AS CHAR) FROM performance_schema.replication_connection_status";
         let theirs = &mut self.theirs;
@@ -97,7 +97,7 @@ impl Pair {
         .unwrap();
     }
 
-    /// A commit that waits at the source and lies in the replica's relay log.
+    /// Starts a commit that waits on the source, and returns once it is in the replica's relay log.
     async fn received_commit(&mut self, statement: &'static str) -> Waiting {
         let mut writer = self.source.admin().await;
         let waiting = tokio::spawn(async move { writer.execute_within(statement, NEVER).await });
@@ -127,7 +127,7 @@ impl Pair {
         waiting
     }
 
-    /// What is to be done by the core's word after this many milliseconds.
+    /// The action that the core chooses at time `now_ms`.
     async fn next(&mut self, memory: &mut Memory, now_ms: u64) -> Option<Action> {
         let interest = Interest {
             ackers: memory.is_late(now_ms),
@@ -169,7 +169,7 @@ impl Pair {
     }
 }
 
-/// An open primary that has nothing else to do.
+/// The stored and the desired state of an open primary that has nothing else to do.
 fn orders(server_uuid: &str) -> (Persisted, Desired) {
     let mut persisted = Persisted::default();
     let (epoch, generation) = (EPOCH, GENERATION);
@@ -207,7 +207,7 @@ fn orders(server_uuid: &str) -> (Persisted, Desired) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_received_before_is_acknowledged_with_a_push_only() {
+async fn commits_received_before_becoming_an_acker_are_released_only_by_a_later_commit() {
     let mut pair = Pair::up().await;
     let mut memory = Memory {
         kept: Some(GENERATION),
@@ -215,7 +215,7 @@ async fn what_was_received_before_is_acknowledged_with_a_push_only() {
     };
     let socket = pair.source.layout().socket();
     let passwords = secrets(&pair.source);
-    // The first time even the table for a row is among what waits.
+    // The first time, even the creation of the `epochs` table is among the waiting commits.
     let internal = [
         "CREATE DATABASE vitrail",
         "CREATE TABLE vitrail.epochs (id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, \
@@ -256,7 +256,7 @@ async fn what_was_received_before_is_acknowledged_with_a_push_only() {
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
-async fn a_schema_change_waits_only_so_long_for_a_table_in_use() {
+async fn a_schema_change_times_out_on_a_table_that_is_in_use() {
     let tablet = TestTablet::up("z-1").await;
     let (mut admin, mut user) = (tablet.admin().await, tablet.admin().await);
     admin.carry_out(&OPEN_WITH_TABLE).await;
@@ -279,7 +279,7 @@ async fn a_schema_change_waits_only_so_long_for_a_table_in_use() {
     }
 }
 
-/// Of the agent's account and of the routers'.
+/// The passwords of the agent's account and of the routers' account.
 fn secrets(tablet: &TestTablet) -> (Secret, Secret) {
     let passwords = &tablet.passwords;
     (
@@ -289,11 +289,11 @@ fn secrets(tablet: &TestTablet) -> (Secret, Secret) {
 }
 
 #[tokio::test]
-async fn a_schema_change_is_read_before_it_runs_and_makes_nothing_that_may_more_than_users() {
+async fn a_schema_change_is_validated_first_and_creates_objects_as_the_routers_account() {
     let tablet = TestTablet::up("z-1").await;
     let mut admin = tablet.admin().await;
     admin.carry_out(&OPEN_WITH_TABLE).await;
-    // As schema changes made them before.
+    // A procedure with the agent as its definer, as earlier versions of schema changes created them.
     admin
         .carry_out(&["CREATE PROCEDURE d.old() SELECT 1"])
         .await;
@@ -338,9 +338,9 @@ async fn a_schema_change_is_read_before_it_runs_and_makes_nothing_that_may_more_
     assert_eq!(value(&mut admin, definers).await, "vt_app@%");
 }
 
-/// A text in a variable is not seen by a router, and would lock all routers out.
+/// A router cannot inspect SQL in a variable, so mysqld must refuse: a new password would lock out all routers.
 #[tokio::test]
-async fn clients_cannot_change_the_password_that_all_share() {
+async fn clients_cannot_change_the_password_of_the_shared_account() {
     let tablet = TestTablet::up("z-1").await;
     let mut admin = tablet.admin().await;
     admin.carry_out(&OPEN_WITH_TABLE).await;

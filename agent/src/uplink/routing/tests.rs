@@ -45,7 +45,7 @@ fn snapshot(revision: u64) -> RoutingSnapshot {
 }
 
 #[test]
-fn a_snapshot_is_kept_and_a_damaged_one_is_not_used() {
+fn a_saved_snapshot_is_loaded_and_a_damaged_one_is_ignored() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(load(directory.path()), None);
     let path = directory.path().join(SNAPSHOT_FILE);
@@ -58,10 +58,10 @@ fn a_snapshot_is_kept_and_a_damaged_one_is_not_used() {
     assert_eq!(load(directory.path()), None);
 }
 
-/// A coordinator that says what the test tells it to, and notes what it is asked.
+/// A fake coordinator that sends scripted updates and records the requests it gets.
 #[derive(Clone)]
 struct FakeCoordinator {
-    /// What each watch is told, one after the other.
+    /// The updates to send to each successive watch.
     watches: Arc<Mutex<Vec<Vec<Update>>>>,
     asked: mpsc::Sender<Option<u64>>,
 }
@@ -107,7 +107,7 @@ impl Publish for Taken {
     }
 }
 
-/// Runs a watch against a coordinator; what it asks for and what it hands on.
+/// Runs a watch against a fake coordinator. Returns receivers for its requests and published snapshots.
 async fn watch(
     known: Option<RoutingSnapshot>,
     watches: Vec<Vec<Update>>,
@@ -148,14 +148,14 @@ async fn watch(
 }
 
 #[tokio::test]
-async fn changes_are_taken_from_what_is_known_and_all_is_asked_for_where_they_do_not_fit() {
+async fn deltas_are_applied_and_a_full_snapshot_is_requested_after_a_gap() {
     let directory = tempfile::tempdir().unwrap();
     let cancel = CancellationToken::new();
     let watches = vec![
-        // Goes on from the kept snapshot; then something is missing.
+        // These deltas continue from the saved snapshot, but the last one follows a gap.
         vec![changes(3, 4), changes(4, 6), changes(7, 8)],
         vec![full(9), changes(9, 10)],
-        // Not understood at all.
+        // An update that cannot be decoded.
         vec![Update::Delta(Bytes::from_static(b"?"))],
     ];
     let (mut asked, mut published, task) =
@@ -164,7 +164,7 @@ async fn changes_are_taken_from_what_is_known_and_all_is_asked_for_where_they_do
         for revision in [4, 6, 9, 10] {
             assert_eq!(*published.recv().await.unwrap(), snapshot(revision));
         }
-        // The second watch stays open: it is the test that ends it.
+        // The second watch stays open until the test ends it.
         let mut after = Vec::new();
         for _ in 0..2 {
             after.push(asked.recv().await.unwrap());
@@ -178,13 +178,13 @@ async fn changes_are_taken_from_what_is_known_and_all_is_asked_for_where_they_do
 }
 
 #[tokio::test]
-async fn news_are_on_disk_when_the_coordinators_are_lost_right_after_them() {
+async fn the_latest_snapshot_is_saved_as_soon_as_the_coordinator_stream_ends() {
     let directory = tempfile::tempdir().unwrap();
     let cancel = CancellationToken::new();
     let watches = vec![vec![full(3), changes(3, 4), changes(7, 8)]];
     let (_asked, _published, task) = watch(None, watches, directory.path(), &cancel).await;
     let kept = async {
-        // The agent is not ended in order, which would keep them too.
+        // Check before stopping the watch, because a clean shutdown would save the snapshot too.
         while load(directory.path()) != Some(snapshot(4)) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -196,7 +196,7 @@ async fn news_are_on_disk_when_the_coordinators_are_lost_right_after_them() {
 }
 
 #[tokio::test]
-async fn what_could_not_be_written_is_written_later() {
+async fn a_failed_write_of_the_snapshot_is_retried() {
     let directory = tempfile::tempdir().unwrap();
     let folder = directory.path().join("later");
     let mut saver = Saver {
@@ -214,7 +214,7 @@ async fn what_could_not_be_written_is_written_later() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_written_now_and_then_and_health_seldom() {
+async fn snapshots_are_saved_periodically_and_health_changes_less_often() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(SNAPSHOT_FILE);
     let mut saver = Saver {

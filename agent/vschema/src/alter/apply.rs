@@ -6,7 +6,7 @@ use crate::document::{AutoIncrement, ColumnVindex, Keyspace, Table, VindexDefini
 type Result<T> = std::result::Result<T, String>;
 
 impl AlterVschema {
-    /// The document as it is afterwards. `name` is the keyspace's. Whether the result can be used, [`Keyspace::check`] says.
+    /// Returns the changed document of the keyspace `name`. Use [`Keyspace::check`] to validate the result.
     pub fn apply(
         &self,
         name: &str,
@@ -144,7 +144,7 @@ fn no_table(what: &str, name: &str, own: &str) -> String {
     format!("vschema does not contain {what} {name} in keyspace {own}")
 }
 
-/// With its first vindex a keyspace is one of shards: scripts that set up a new one rely on it.
+/// Adds a vindex. The first one makes the keyspace sharded, which scripts that set up a keyspace rely on.
 fn create_vindex(keyspace: &mut Keyspace, name: &str, definition: &VindexDefinition) {
     keyspace.sharded |= keyspace.vindexes.is_empty();
     keyspace
@@ -228,7 +228,7 @@ fn add_column_vindex(
     Ok(())
 }
 
-/// With its last vindex the table itself goes.
+/// Removes a vindex from a table. Removing the last one also removes the table from the vschema.
 fn drop_column_vindex(own: &str, keyspace: &mut Keyspace, table: &str, name: &str) -> Result<()> {
     let Some(found) = keyspace.tables.get_mut(table) else {
         return Err(format!("table {own}.{table} not defined in vschema"));
@@ -238,7 +238,7 @@ fn drop_column_vindex(own: &str, keyspace: &mut Keyspace, table: &str, name: &st
         return Err(format!("vindex {name} not defined in table {own}.{table}"));
     };
     if at == 0 && vindexes.len() > 1 {
-        // Vitess lets the next one take its place, and finds no row any more.
+        // Vitess would make the next vindex the primary one, and then no longer find the rows.
         return Err(format!(
             "vindex {name} is the primary vindex of table {own}.{table}: drop the table's other vindexes first"
         ));

@@ -14,7 +14,7 @@ use crate::name::TableName;
 type Result<T> = std::result::Result<T, AlterVschemaError>;
 
 impl AlterVschema {
-    /// `None`: it is another statement.
+    /// Returns `None` if the statement is not `ALTER VSCHEMA`.
     pub fn parse(sql: &[u8], options: &LexOptions) -> Result<Option<Self>> {
         let mut parser = Parser {
             cursor: Cursor::new(sql, 0, options).of_one_statement(),
@@ -31,7 +31,7 @@ impl AlterVschema {
     }
 }
 
-/// A lookup vindex without WITH belongs to its table, and gets a lookup table in the same keyspace.
+/// A lookup vindex without WITH is owned by its table, and gets a lookup table in the same keyspace.
 fn with_own_table(
     mut definition: VindexDefinition,
     table: &str,
@@ -174,7 +174,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `USING type WITH name=value, ..`; `None`: neither stands there.
+    /// Parses `USING type WITH name=value, ..`. Returns `None` if neither clause is present.
     fn definition(&mut self) -> Result<Option<VindexDefinition>> {
         let mut definition = VindexDefinition::default();
         let has_type = self.accept("USING");
@@ -218,7 +218,7 @@ impl Parser<'_> {
         })
     }
 
-    /// A text, a number, or a name, which may have its keyspace before it.
+    /// Parses a string, a number, or a name that may be qualified with a keyspace.
     fn value(&mut self) -> Result<String> {
         let expected = "a value";
         let Some(item) = self.cursor.peek() else {
@@ -262,7 +262,7 @@ impl Parser<'_> {
         self.cursor.peek().is_some_and(|item| self.is(item, wanted))
     }
 
-    /// Steps over the next token if it is this word or symbol.
+    /// Consumes the next token if it is this word or symbol.
     fn accept(&mut self, wanted: &str) -> bool {
         let is_next = self.is_next(wanted);
         if is_next {
@@ -278,7 +278,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The error at the next token.
+    /// Builds a syntax error for the next token.
     fn expected(&self, expected: &'static str) -> AlterVschemaError {
         let found = self.cursor.peek().map_or("the end".to_owned(), |item| {
             format!("`{}`", String::from_utf8_lossy(self.cursor.text(item)))

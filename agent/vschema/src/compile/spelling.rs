@@ -14,7 +14,7 @@ pub(super) fn lower(name: &[u8]) -> Vec<u8> {
 }
 
 impl CompiledKeyspace {
-    /// One name for all that mean the same table: that of its entry, or else the one that the servers list.
+    /// The canonical spelling of a table name: that of its vschema entry, or else the one that the servers list.
     pub fn spelling<'a>(&self, name: &'a [u8]) -> Cow<'a, [u8]> {
         match self.name_case {
             Some(NameCase::Insensitive) => self.spelling_without_case(name),
@@ -30,7 +30,7 @@ impl CompiledKeyspace {
         Cow::Owned(self.spellings.get(&lower).cloned().unwrap_or(lower))
     }
 
-    /// Whether [`Self::spelling`] needs `name_case` for this name, and lacks it.
+    /// Whether [`Self::spelling`] depends on `name_case` for this name, while that is still unknown.
     pub fn is_in_doubt(&self, name: &[u8]) -> bool {
         self.name_case.is_none() && *self.spelling_without_case(name) != *name
     }

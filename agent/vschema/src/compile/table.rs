@@ -22,7 +22,7 @@ impl Compiler<'_> {
         let kind = self.kind();
         let pinned = self.pinned();
         self.check_columns();
-        // A sequence without a place was told before.
+        // A sequence that is not pinned has already been reported.
         let is_placed = kind != TableKind::Ordinary || !self.table.pinned.is_empty();
         let name = self.name;
         if self.keyspace.sharded && !is_placed && self.table.column_vindexes.is_empty() {
@@ -104,7 +104,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// `None`: its mistake was told.
+    /// Compiles one of the table's vindexes. Returns `None` if it has an error, which has then been reported.
     fn vindex(&mut self, index: usize, definition: &ColumnVindex) -> Option<TableVindex> {
         let (table, name) = (self.name, &definition.name);
         let item = || Item::ColumnVindex(table.to_owned(), index);
@@ -116,7 +116,7 @@ impl Compiler<'_> {
         let vindex = self.vindexes.get(name.as_str())?;
         let is_owned = vindex.lookup().is_some() && of_keyspace.owner == table;
         let (given, wanted) = (definition.columns.len(), vindex.column_count());
-        // A lookup that another table writes finds rows by its first columns too.
+        // A lookup vindex that this table does not own may be used with only its leading columns.
         let fits = given == wanted || vindex.lookup().is_some() && !is_owned && given < wanted;
         let is_primary = index == 0;
         let message = if given == 0 {
@@ -147,7 +147,7 @@ impl Compiler<'_> {
         None
     }
 
-    /// Whether the values that are the same to the server are the same to the vindex.
+    /// Checks that column values that MySQL treats as equal are also equal for the vindex.
     fn check_types(&mut self, index: usize, vindex: &TableVindex) {
         let table = self.name;
         let item = || Item::ColumnVindex(table.to_owned(), index);
@@ -196,7 +196,7 @@ fn candidates(vindexes: &[TableVindex]) -> Vec<Candidate> {
     for (index, vindex) in vindexes.iter().enumerate() {
         let count = vindex.columns.len();
         let counts = match vindex.vindex.function() {
-            // Whatever it is over, a table is asked by its first column.
+            // A lookup table is queried by its first column only, however many it has.
             None => 1..=1,
             Some(function) if function.takes_prefixes() => 1..=count,
             Some(_) => count..=count,

@@ -5,15 +5,15 @@ use crate::document::Column;
 use crate::finding::Severity;
 use crate::vindex::Reads;
 
-/// What the type of a column says about its values.
+/// How the values of a column type are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stored {
     Integer,
-    /// The collation knows no case.
+    /// Text with a case-insensitive collation.
     LooseText,
     ExactText,
     Bytes,
-    /// Clients write the same value in several ways: `1`, `1.0`, `1e0`.
+    /// Clients can write the same value in several ways: `1`, `1.0`, `1e0`.
     ManyForms,
     Unknown,
 }
@@ -25,7 +25,7 @@ impl Stored {
             | "UINT32" | "UINT64" | "YEAR" => Stored::Integer,
             "CHAR" | "VARCHAR" | "TEXT" | "ENUM" | "SET" => {
                 let collation = column.collation_name.to_ascii_lowercase();
-                // Without one, it is the server's default.
+                // No collation means the server's default, which is assumed to be case-insensitive.
                 match collation.is_empty() || collation.ends_with("_ci") {
                     true => Stored::LooseText,
                     false => Stored::ExactText,
@@ -38,7 +38,7 @@ impl Stored {
         }
     }
 
-    /// What speaks against it, if anything does.
+    /// The problem, if any, with using this column type for a vindex that reads values as `reads`.
     pub fn objection(self, reads: Reads) -> Option<(Severity, &'static str)> {
         match (self, reads) {
             (Stored::ManyForms, Reads::Bytes | Reads::LooseText) => Some((

@@ -116,7 +116,7 @@ impl VschemaReader {
         rule
     }
 
-    /// The texts of a rule that has nothing else.
+    /// Reads a rule that has only the string fields in `names`.
     fn rule<const N: usize>(&mut self, node: Node<'_>, names: [&str; N]) -> [String; N] {
         let mut texts = names.map(|_| String::new());
         for (name, node) in self.fields(node, "a rule") {

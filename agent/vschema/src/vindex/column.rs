@@ -22,7 +22,7 @@ pub(super) enum Column {
     ReverseBits,
     StaticMap {
         numbers: BTreeMap<u64, u64>,
-        /// For numbers that are not among them.
+        /// The function for numbers that are not in the map.
         fallback: Option<Box<Column>>,
     },
     LooseXxHash,
@@ -30,7 +30,7 @@ pub(super) enum Column {
 }
 
 impl Column {
-    /// `None`: there is no such function.
+    /// Returns `None` if `type_name` is not a single-column function.
     pub fn new(type_name: &str, params: &mut ParamReader<'_>) -> Result<Option<Self>, VindexError> {
         Ok(Some(match type_name {
             "hash" => Column::Hash,
@@ -63,7 +63,7 @@ impl Column {
         }
     }
 
-    /// `None`: no row can have this value.
+    /// Returns the keyspace id of a value, or `None` if no row can have this value.
     #[inline]
     pub fn id(&self, value: Value<'_>) -> Option<KeyspaceId> {
         let text = &mut TextBuffer::default();
@@ -95,7 +95,7 @@ impl Column {
         })
     }
 
-    /// The value that has this id, where it can be told.
+    /// Returns the value that maps to this keyspace id, if the function is reversible.
     pub fn value<'a>(&self, id: &'a [u8]) -> Option<Value<'a>> {
         let number = || id.try_into().ok().map(u64::from_be_bytes);
         match self {
@@ -129,7 +129,7 @@ fn static_map(params: &mut ParamReader<'_>) -> Result<Column, VindexError> {
         let fallback = None;
         return Ok(Column::StaticMap { numbers, fallback });
     };
-    // It gets no params, so it cannot be a map again.
+    // The fallback gets no params, so it cannot be another static map.
     let none = super::Params::new();
     let fallback = Column::new(name, &mut ParamReader::new(name, &none))?;
     let fallback = fallback.ok_or_else(|| params.wrong("fallback_type", OF_ONE_COLUMN))?;

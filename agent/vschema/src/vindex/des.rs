@@ -17,13 +17,13 @@ const S_BOXES: [&[u8; 64]; 8] = [
     b"D2846FB1A93E50C71FD8A374C56B0E927B419CE206ADF35821E74A8DFC90356B",
 ];
 
-/// Which bit, from 1 at the left, goes to each place.
+/// The P permutation: for each output position, the input bit, counted from 1 at the left.
 const PERMUTATION: [u8; 32] = [
     16, 7, 20, 21, 29, 12, 28, 17, 1, 15, 23, 26, 5, 18, 31, 10, 2, 8, 24, 14, 32, 27, 3, 9, 19,
     13, 30, 6, 22, 11, 4, 25,
 ];
 
-/// Each S-box with the permutation behind it.
+/// The S-boxes with the P permutation already applied to their outputs.
 static SUBSTITUTED: [[u32; 64]; 8] = substituted();
 
 const fn substituted() -> [[u32; 64]; 8] {
@@ -58,7 +58,7 @@ const fn permuted(word: u32) -> u32 {
     result
 }
 
-/// Swaps the bits of `high` that stand `by` places left of those of `low` under the mask.
+/// Swaps the masked bits of `low` with the bits of `high` that are `by` places further left.
 #[inline]
 fn swap(high: &mut u32, low: &mut u32, by: u32, mask: u32) {
     let different = ((*high >> by) ^ *low) & mask;
@@ -66,7 +66,7 @@ fn swap(high: &mut u32, low: &mut u32, by: u32, mask: u32) {
     *high ^= different << by;
 }
 
-/// The block of a number. Applied twice, it gives the number back.
+/// Encrypts a number as one DES block. Applying it twice returns the number.
 pub(super) fn block(number: u64) -> u64 {
     let (mut left, mut right) = ((number >> 32) as u32, number as u32);
     swap(&mut left, &mut right, 4, 0x0F0F_0F0F);
@@ -102,8 +102,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_block_is_that_of_the_standard_and_its_own_inverse() {
-        // From the known answers of NBS special publication 500-20 and of others' hash vindex.
+    fn des_matches_known_answers_and_is_its_own_inverse() {
+        // Known answers from NBS Special Publication 500-20 and from other implementations of the hash vindex.
         assert_eq!(block(0), 0x8CA6_4DE9_C1B1_23A7);
         assert_eq!(block(1), 0x166B_40B4_4ABA_4BD6);
         for number in [0, 1, 5, u64::MAX, 0x0123_4567_89AB_CDEF] {

@@ -8,21 +8,21 @@ use super::params::ParamReader;
 use super::value::{TextBuffer, Value};
 use super::{VindexError, des};
 
-/// `multicol` shares out so many bytes.
+/// The number of keyspace id bytes that `multicol` divides among its columns.
 const MULTICOL_BYTES: usize = 8;
 
-/// A vindex that needs no table: the values alone say where their rows lie.
+/// A vindex that computes the keyspace id from the values alone, without a lookup table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Function(Kind);
 
-/// What a function makes of a value, and so which of them are the same to it.
+/// How a vindex function interprets a value, which determines which values it treats as equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reads {
-    /// A whole number; what is none has no id.
+    /// As an integer. Any other value has no keyspace id.
     Numbers,
-    /// Its text, byte by byte.
+    /// As text, compared byte by byte.
     Bytes,
-    /// Its text without case and accents.
+    /// As text, ignoring case and accents.
     LooseText,
     Nothing,
 }
@@ -31,9 +31,9 @@ pub enum Reads {
 enum Kind {
     Column(Column),
     Null,
-    /// Each column gives so many bytes of its id.
+    /// Each column's function, and how many bytes of the keyspace id it contributes.
     Multicol(Vec<(Column, usize)>),
-    /// Its length in bytes stands before the hash.
+    /// A region number of `bytes` bytes, followed by the hash of the id.
     Region {
         bytes: usize,
     },
@@ -44,11 +44,11 @@ enum Kind {
     Composite(Option<Parts>),
 }
 
-/// A key of bytes that is several keys, one behind the other.
+/// Describes a byte key that is a concatenation of parts, which are hashed separately.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Parts {
     hash: PartHash,
-    /// Where each part ends; the last one goes on to the end of the key.
+    /// The end offset of each part. The last part extends to the end of the key.
     ends: Vec<usize>,
 }
 
@@ -59,7 +59,7 @@ enum PartHash {
 }
 
 impl Function {
-    /// `None`: there is no such function.
+    /// Returns `None` if `type_name` is not a functional vindex.
     pub(super) fn new(
         type_name: &str,
         params: &mut ParamReader<'_>,
@@ -83,8 +83,8 @@ impl Function {
         Ok(Some(Function(kind)))
     }
 
-    /// Where the rows with these values lie: one value for each column, or for the first ones where
-    /// [`Function::takes_prefixes`]. Any other number of values says nothing, so they may lie anywhere.
+    /// Maps values to their destination. It takes one value per column, or only the leading ones if
+    /// [`Function::takes_prefixes`]. Any other number of values maps to all shards.
     #[inline]
     pub fn map(&self, values: &[Value<'_>]) -> Destination {
         let text = &mut TextBuffer::default();
@@ -117,7 +117,7 @@ impl Function {
         }
     }
 
-    /// Where the rows lie whose value begins so, as `LIKE 'abc%'` asks. `None`: anywhere.
+    /// The destination of values with this prefix, as in `LIKE 'abc%'`. `None` means any shard.
     pub fn map_beginning(&self, beginning: &[u8]) -> Option<Destination> {
         match &self.0 {
             Kind::Composite(None) => Some(Destination::of_prefix(beginning)),
@@ -128,9 +128,9 @@ impl Function {
         }
     }
 
-    /// Where the rows lie whose value is at least `low` and at most `high`. `None`: anywhere.
+    /// The destination of values from `low` to `high`, inclusive. `None` means any shard.
     ///
-    /// Of bytes this is true by their order alone: not for a column whose collation has another.
+    /// For strings this assumes byte order, so it is wrong for a column whose collation sorts differently.
     pub fn map_between(&self, low: Value<'_>, high: Value<'_>) -> Option<Destination> {
         let Kind::Column(column @ (Column::Numeric | Column::Binary)) = &self.0 else {
             return None;
@@ -153,7 +153,7 @@ impl Function {
         Some(Destination::Range { from: low, to })
     }
 
-    /// The value that has this id. `None`: this function cannot be turned round, or no value has it.
+    /// Returns the value that maps to this keyspace id, or `None` if there is none or the function is irreversible.
     pub fn value<'a>(&self, id: &'a [u8]) -> Option<Value<'a>> {
         match &self.0 {
             Kind::Column(column) => column.value(id),
@@ -167,7 +167,7 @@ impl Function {
         matches!(self.0, Kind::Column(Binary | Hash | Numeric | ReverseBits))
     }
 
-    /// What it makes of the values of a column, counted from 0.
+    /// How the function interprets the values of the column with this zero-based index.
     pub fn reads(&self, column: usize) -> Reads {
         match &self.0 {
             Kind::Column(column) => column.reads(),
@@ -181,7 +181,7 @@ impl Function {
         }
     }
 
-    /// How many columns it is a function of.
+    /// The number of columns that the function takes.
     pub fn column_count(&self) -> usize {
         match &self.0 {
             Kind::Multicol(columns) => columns.len(),
@@ -190,7 +190,7 @@ impl Function {
         }
     }
 
-    /// Whether the values of the first columns alone name a range.
+    /// Whether values for only the leading columns map to a range of keyspace ids.
     pub fn takes_prefixes(&self) -> bool {
         matches!(self.0, Kind::Multicol(_) | Kind::Region { .. })
     }
@@ -207,7 +207,7 @@ impl Function {
 
 fn map_columns(columns: &[(Column, usize)], values: &[Value<'_>]) -> Destination {
     let mut id = [0; MULTICOL_BYTES];
-    // Behind the last byte that a column gave, and where the next column's begin.
+    // The end of the bytes written so far, and the offset of the next column's bytes.
     let (mut length, mut start) = (0, 0);
     for ((column, bytes), value) in columns.iter().zip(values) {
         let Some(part) = column.id(*value) else {
@@ -235,7 +235,7 @@ fn in_region(region: Option<u64>, id: Value<'_>, bytes: usize) -> Option<Keyspac
 }
 
 impl Parts {
-    /// The hashes of all parts that are complete; of the rest behind the last end too, if it is.
+    /// Concatenates the hashes of all complete parts, and of the remainder too if `is_complete`.
     fn id(&self, key: &[u8], is_complete: bool) -> KeyspaceId {
         let mut id = Vec::with_capacity(key.len());
         let mut start = 0;
@@ -252,7 +252,7 @@ impl Parts {
         id.as_slice().into()
     }
 
-    /// No hash is longer than what it is of.
+    /// Appends the hash of a part, truncated to the part's length.
     fn append(&self, id: &mut Vec<u8>, part: &[u8]) {
         match self.hash {
             PartHash::Md5 => id.extend(md5(part).iter().take(part.len())),
@@ -324,7 +324,7 @@ fn multicol(params: &mut ParamReader<'_>) -> Result<Vec<(Column, usize)>, Vindex
     Ok(columns)
 }
 
-/// Columns for which no length is given share the rest, the first ones more of it.
+/// Parses `column_bytes`. Columns without a length share the remaining bytes, and earlier ones get any extra.
 fn column_bytes(params: &mut ParamReader<'_>, count: usize) -> Result<Vec<usize>, VindexError> {
     let text = params.get("column_bytes").unwrap_or_default();
     let given = text.split(',').map(str::trim);

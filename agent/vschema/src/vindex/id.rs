@@ -5,10 +5,10 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::ops::Deref;
 
-/// Longer ids are allocated. Of all vindexes, only those that keep the client's own bytes make such.
+/// Longer ids are allocated on the heap. Only vindexes that keep the client's own bytes produce them.
 const INLINE_LENGTH_MAX: usize = 22;
 
-/// What says in which shard a row lies. Compared byte by byte; of any length.
+/// The byte string, of any length, that decides a row's shard. Ids are compared byte by byte.
 #[derive(Clone)]
 pub struct KeyspaceId(Bytes);
 
@@ -29,7 +29,7 @@ impl KeyspaceId {
         }
     }
 
-    /// The least id above all that begin with this one. `None`: there is none.
+    /// The smallest id greater than all ids with this prefix, or `None` if there is none.
     pub fn after_prefix(&self) -> Option<KeyspaceId> {
         let last = self.iter().rposition(|byte| *byte != 0xFF)?;
         let mut bytes = self[..=last].to_vec();
@@ -37,7 +37,7 @@ impl KeyspaceId {
         Some(KeyspaceId::from(bytes.as_slice()))
     }
 
-    /// The least id above this one.
+    /// The smallest id greater than this one.
     pub fn next(&self) -> KeyspaceId {
         let mut bytes = self.to_vec();
         bytes.push(0);
@@ -107,7 +107,7 @@ impl std::hash::Hash for KeyspaceId {
     }
 }
 
-/// In hexadecimal, as operators read and write it.
+/// Prints the id in hexadecimal, as operators read and write it.
 impl fmt::Display for KeyspaceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
@@ -120,11 +120,11 @@ impl fmt::Debug for KeyspaceId {
     }
 }
 
-/// Where the rows with given values lie.
+/// The keyspace ids that rows with given values can have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Destination {
     One(KeyspaceId),
-    /// The ids from `from` to `to`, which itself is outside; without `to`, all from `from` on.
+    /// The ids from `from` (inclusive) to `to` (exclusive). Without `to` there is no upper bound.
     Range {
         from: KeyspaceId,
         to: Option<KeyspaceId>,
@@ -134,7 +134,7 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// All ids that begin so.
+    /// The range of all ids with this prefix.
     pub fn of_prefix(prefix: &[u8]) -> Self {
         let from = KeyspaceId::from(prefix);
         let to = from.after_prefix();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_ends_where_no_id_begins_with_it() {
+    fn after_prefix_returns_the_first_id_without_that_prefix() {
         let after = |prefix: &[u8]| {
             KeyspaceId::from(prefix)
                 .after_prefix()

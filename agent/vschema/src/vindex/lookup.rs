@@ -6,38 +6,38 @@ use super::params::ParamReader;
 use super::value::Value;
 use super::{VindexError, des};
 
-/// A table whose rows say where the rows with a value lie.
+/// A lookup vindex: a table that maps column values to keyspace ids.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lookup {
-    /// As it is given: with its keyspace and a dot before it, or without.
+    /// The lookup table as configured: `table` or `keyspace.table`.
     pub table: String,
-    /// The columns with the values. Reads use the first one alone; deletes all of them.
+    /// The lookup table's columns that hold the values. Reads use only the first; deletes use all of them.
     pub from: Vec<String>,
-    /// The column that says where the row lies: see [`Lookup::id`].
+    /// The lookup table's column that gives the keyspace id: see [`Lookup::id`].
     pub to: String,
     pub is_unique: bool,
-    /// Its rows are written in transactions of their own, before and after the row's: see `consistent_lookup`.
+    /// Whether lookup rows are written in separate transactions, before and after the owner's: see `consistent_lookup`.
     pub is_consistent: bool,
-    /// `from` holds a number made of the text: see [`Lookup::key`].
+    /// Whether `from` holds a hash of the text instead of the text: see [`Lookup::key`].
     pub is_of_loose_text: bool,
-    /// `to` holds the number whose `hash` the id is.
+    /// Whether `to` holds a number whose `hash` is the keyspace id, instead of the id itself.
     pub holds_numbers: bool,
-    /// Rows whose value is NULL have no row here.
+    /// Whether rows with a NULL value get no row in the lookup table.
     pub ignore_nulls: bool,
-    /// Several values are looked up by one statement.
+    /// Whether several values are looked up with one statement.
     pub batch_lookup: bool,
     pub read_lock: ReadLock,
-    /// Kept up, and not used to find rows: it is being filled.
+    /// Whether the table is maintained but not used for routing, because it is still being filled.
     pub write_only: bool,
-    /// That a row which is written agrees with its row here is taken for granted.
+    /// Whether to skip the check that a written row matches its row in the lookup table.
     pub no_verify: bool,
-    /// Its rows are written at once, whatever becomes of the transaction, and are never deleted.
+    /// Whether lookup rows are committed at once, independently of the transaction, and are never deleted.
     pub autocommit: bool,
-    /// The same, where it is a statement for several shards.
+    /// Like `autocommit`, for a statement that writes to several shards.
     pub multi_shard_autocommit: bool,
 }
 
-/// How a read in a transaction that writes locks the rows of the lookup table.
+/// How a read in a write transaction locks the rows of the lookup table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadLock {
     #[default]
@@ -47,7 +47,7 @@ pub enum ReadLock {
 }
 
 impl Lookup {
-    /// `None`: there is no such type.
+    /// Returns `None` if `type_name` is not a lookup vindex type.
     pub(super) fn new(
         type_name: &str,
         params: &mut ParamReader<'_>,
@@ -101,18 +101,18 @@ impl Lookup {
         }))
     }
 
-    /// That of its table, if it is given.
+    /// The keyspace of the lookup table, if its name is qualified.
     pub fn keyspace(&self) -> Option<&str> {
         Some(self.table.split_once('.')?.0.trim_matches('`'))
     }
 
-    /// Without its keyspace.
+    /// The lookup table's name without its keyspace.
     pub fn table_name(&self) -> &str {
         let name = self.table.split_once('.').map_or(&*self.table, |it| it.1);
         name.trim_matches('`')
     }
 
-    /// What the first column of `from` holds for a value. `None`: it can hold none for it.
+    /// Converts a value to the form stored in the first `from` column. Returns `None` if that is impossible.
     pub fn key<'a>(&self, value: Value<'a>) -> Option<Value<'a>> {
         if !self.is_of_loose_text {
             return Some(value);
@@ -122,7 +122,7 @@ impl Lookup {
         Some(Value::Unsigned(u64::from_be_bytes(*head)))
     }
 
-    /// The id that a value of `to` stands for. `None`: it stands for none.
+    /// Converts a value of the `to` column to a keyspace id. Returns `None` if it is not valid as one.
     pub fn id(&self, to: Value<'_>) -> Option<KeyspaceId> {
         match to {
             Value::Null => None,
@@ -131,7 +131,7 @@ impl Lookup {
         }
     }
 
-    /// What `to` has to hold for an id. `None`: it cannot hold this one.
+    /// Converts a keyspace id to the value stored in the `to` column. Returns `None` if that is impossible.
     pub fn to_value<'a>(&self, id: &'a [u8]) -> Option<Value<'a>> {
         if !self.holds_numbers {
             return Some(Value::Bytes(id));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::VindexError;
 
-/// Names and values, as `params` of a vschema has them.
+/// The `params` of a vindex definition, by name.
 pub type Params = BTreeMap<String, String>;
 
 pub(super) struct ParamReader<'a> {
@@ -37,7 +37,7 @@ impl<'a> ParamReader<'a> {
         })
     }
 
-    /// False where it is left out.
+    /// Reads a boolean param, which defaults to false.
     pub fn flag(&mut self, name: &'static str) -> Result<bool, VindexError> {
         match self.get(name) {
             None | Some("false") => Ok(false),
@@ -46,7 +46,7 @@ impl<'a> ParamReader<'a> {
         }
     }
 
-    /// The error for a value that is not what it must be.
+    /// Builds the error for a param with an invalid value.
     pub fn wrong(&self, name: &'static str, expected: &'static str) -> VindexError {
         VindexError::WrongParam {
             type_name: self.type_name.to_owned(),

@@ -19,7 +19,7 @@ fn bytes(digits: &str) -> Vec<u8> {
         .collect()
 }
 
-/// `{"name": "value"}`, perhaps with ` map {..}` behind it: what the file of `region_map` says.
+/// Parses `{"name": "value"}`, optionally followed by ` map {..}` with the contents of the `region_map` file.
 fn params_of(text: &str) -> Params {
     if text == "-" {
         return Params::new();
@@ -52,7 +52,7 @@ fn found(function: &Function, kind: &str, input: &str) -> Destination {
     }
 }
 
-/// Lines of: type, params, kind of input, input, id, note. A `*` behind the id: all that begin so.
+/// Checks lines of: type, params, kind of input, input, id, note. A `*` after the id means all ids with that prefix.
 fn check(vectors: &str) -> usize {
     let lines = vectors.lines().skip(1);
     let mut count = 0;
@@ -76,7 +76,7 @@ fn check(vectors: &str) -> usize {
 }
 
 #[test]
-fn ids_are_those_of_vitess() {
+fn keyspace_ids_match_those_of_vitess() {
     let sample = include_str!("../../testdata/vindex/ids.tsv");
     assert!(check(sample) > 60);
 }
@@ -84,14 +84,14 @@ fn ids_are_those_of_vitess() {
 /// `VT_VINDEX_VECTORS` names a larger file of the same form.
 #[test]
 #[ignore = "needs VT_VINDEX_VECTORS: a file of ids"]
-fn ids_are_those_of_a_larger_file() {
+fn keyspace_ids_match_an_external_file_of_test_vectors() {
     let path =
         std::env::var_os("VT_VINDEX_VECTORS").expect("set VT_VINDEX_VECTORS to a file of ids");
     assert!(check(&std::fs::read_to_string(path).unwrap()) > 0);
 }
 
 #[test]
-fn ids_give_their_values_back() {
+fn reversible_vindexes_map_ids_back_to_their_values() {
     for (type_name, value) in [
         ("hash", Value::Unsigned(5)),
         ("numeric", Value::Unsigned(u64::MAX)),
@@ -115,7 +115,7 @@ fn ids_give_their_values_back() {
 }
 
 #[test]
-fn a_closed_range_of_values_reaches_its_upper_bound() {
+fn a_between_range_includes_its_upper_bound() {
     let range = |from: &[u8], to: &[u8]| {
         let (from, to) = (from.into(), Some(KeyspaceId::from(to).next()));
         Some(Destination::Range { from, to })
@@ -152,7 +152,7 @@ fn a_closed_range_of_values_reaches_its_upper_bound() {
 }
 
 #[test]
-fn a_wrong_number_of_values_leaves_everything_open() {
+fn a_wrong_number_of_values_maps_to_all_keyspace_ids() {
     let two = Vindex::new("multicol", &params(&[("column_count", "2")])).unwrap();
     let one = Vindex::new("hash", &Params::new()).unwrap();
     let values = [Value::Signed(1); 3];
@@ -165,7 +165,7 @@ fn a_wrong_number_of_values_leaves_everything_open() {
 }
 
 #[test]
-fn a_lookup_says_what_its_table_holds() {
+fn lookup_vindexes_convert_values_and_ids_according_to_their_type() {
     let table = [("table", "ks.names"), ("from", "name, id"), ("to", "kid")];
     let plain = Vindex::new("consistent_lookup_unique", &params(&table)).unwrap();
     let lookup = plain.lookup().unwrap();
@@ -186,7 +186,7 @@ fn a_lookup_says_what_its_table_holds() {
     assert_eq!(lookup.to_value(&[1]), None);
 }
 
-/// Type, params, and a part of what is said about them.
+/// Invalid definitions: the type, the params, and a part of the expected error message.
 const WRONG: &str = "
 hsah ; ; there is no vindex type `hsah`
 multicol ; ; needs the param `column_count`
@@ -208,7 +208,7 @@ lookup ; table=t from=a to=b write_only=yes ; must be `true` or `false`; it is `
 lookup ; table=t from=a to=b read_lock=all ; `exclusive`, `shared` or `none`";
 
 #[test]
-fn a_wrong_definition_is_told_what_is_wrong() {
+fn an_invalid_vindex_definition_gives_a_specific_error() {
     for line in WRONG.trim().lines() {
         let columns: Vec<&str> = line.splitn(3, " ;").map(str::trim).collect();
         let words = columns[1].split_whitespace();

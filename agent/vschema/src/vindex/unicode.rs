@@ -13,20 +13,20 @@ type Range = [u8; 6];
 /// Up to three characters, and their weights.
 type Contraction = [u8; 12];
 
-/// By the first character, of 3 bytes. Its highest bit: the last weight grows by one with each character. Then a `Weights`.
+/// Sorted by first character (3 bytes, whose top bit means that the last weight grows per character), then a `Weights`.
 static RANGES: &[Range] = include_bytes!("unicode/ranges.bin").as_chunks().0;
-/// Sequences that have other weights than their characters, in order.
+/// Character sequences whose weights differ from those of their characters, sorted.
 static CONTRACTIONS: &[Contraction] = include_bytes!("unicode/contractions.bin").as_chunks().0;
-/// The weights of those that have not just one.
+/// The weight lists of entries that do not have exactly one weight.
 static LISTS: &[[u8; 3]] = include_bytes!("unicode/lists.bin").as_chunks().0;
 
 const FLAG: u32 = 1 << 23;
-/// The least character that stands second in a contraction.
+/// The smallest character that occurs second in a contraction.
 const SECOND_MIN: char = '\u{B7}';
-/// The weight of each ASCII character; zero: it has none.
+/// The weight of each ASCII character, or zero if it has none.
 static ASCII: [u16; 128] = ascii();
 
-/// One weight, or with the flag: how many (7 bits) from where in `LISTS` (16 bits).
+/// Either one weight or, if `FLAG` is set, a count (7 bits) and an offset into `LISTS` (16 bits).
 #[derive(Clone, Copy)]
 struct Weights(u32);
 
@@ -54,7 +54,7 @@ const fn ascii() -> [u16; 128] {
     table
 }
 
-/// Gives `put` the bytes that stand for the text, piece by piece. `None`: it is not UTF-8.
+/// Passes the text's collation weights to `put`, piece by piece. Returns `None` if the text is not UTF-8.
 pub(super) fn fold(text: &[u8], mut put: impl FnMut(&[u8])) -> Option<()> {
     let length = text
         .iter()
@@ -76,7 +76,7 @@ pub(super) fn fold(text: &[u8], mut put: impl FnMut(&[u8])) -> Option<()> {
     Some(())
 }
 
-/// The weights of the longest sequence that begins with these two; then `rest` is behind it.
+/// The weights of the longest contraction that begins with these two characters. Advances `rest` past it.
 fn contraction(first: char, second: char, rest: &mut std::str::Chars<'_>) -> Option<Weights> {
     let mut key = [0; 6];
     key[..3].copy_from_slice(&three_bytes(first));
@@ -118,7 +118,7 @@ fn put_character(character: char, put: &mut impl FnMut(&[u8])) {
 }
 
 impl Weights {
-    /// Writes them; the last one is `grown` larger.
+    /// Passes the weights to `put`, with `grown` added to the last one.
     fn put(self, grown: u32, put: &mut impl FnMut(&[u8])) {
         if self.0 & FLAG == 0 {
             return put_weight(self.0 + grown, put);

@@ -1,10 +1,10 @@
 //! A value of a sharding column, and its conversions for vindexes. The column type is not known here: the caller, which
 //! has the schema, first converts a literal to the form that the column would store.
 
-/// Digits of the longest number, with its sign.
+/// The length of the longest 64-bit number, including its sign.
 const DIGITS_MAX: usize = 20;
 
-/// Borrowed from a statement or a row.
+/// A column value, borrowed from a statement or a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value<'a> {
     Null,
@@ -15,7 +15,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The number, when it is one and not below zero. Of a text, every byte has to be a digit.
+    /// The value as a non-negative integer, if it is one. A string must consist only of digits.
     #[inline]
     pub(super) fn unsigned(self) -> Option<u64> {
         match self {
@@ -26,7 +26,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Like `unsigned`, and negative numbers as their two's complement.
+    /// Like `unsigned`, but returns a negative number as its two's complement.
     #[inline]
     pub(super) fn bits(self) -> Option<u64> {
         match self {
@@ -47,7 +47,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Where a number becomes text without an allocation.
+/// A buffer for formatting a number without allocating.
 #[derive(Default)]
 pub(super) struct TextBuffer([u8; DIGITS_MAX]);
 
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_texts_of_digits_are_numbers() {
+    fn only_strings_that_consist_of_digits_are_numbers() {
         let cases: [(&[u8], Option<u64>); 9] = [
             (b"0", Some(0)),
             (b"007", Some(7)),
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_become_their_text() {
+    fn numbers_are_formatted_as_decimal_text() {
         for number in [0, 7, -1, i64::MIN, i64::MAX] {
             let mut buffer = TextBuffer::default();
             let text = Value::Signed(number).text(&mut buffer).to_vec();

@@ -8,7 +8,7 @@ use crate::{Malformed, PayloadReader, reader::put_lenenc};
 pub(super) const LENGTH_OFFSET: usize = 9;
 pub(super) const FLAG_ARTIFICIAL: u8 = 0x20;
 const POSITION_OFFSET: usize = 13;
-/// In table maps and row events, the table's number and then two bytes of flags follow the header.
+/// The end of the table id, which follows the header in table maps and row events. Two bytes of flags come next.
 const TABLE_ID_END: usize = EVENT_HEADER_LENGTH + 6;
 const FLAG_ENDS_STATEMENT: u8 = 1;
 
@@ -22,7 +22,7 @@ pub(super) fn finished(mut event: Vec<u8>, has_checksum: bool) -> Vec<u8> {
     event
 }
 
-/// With the time, server and position of the event `like`.
+/// Builds an event with the timestamp, server id and position of the event `like`.
 pub(super) fn event(
     like: &[u8],
     (kind, flags): (u8, u8),
@@ -41,7 +41,7 @@ pub(super) fn content(event: &[u8], has_checksum: bool) -> &[u8] {
         .saturating_sub(usize::from(has_checksum) * CHECKSUM_LENGTH)]
 }
 
-/// A table map for a table of another name.
+/// Returns a copy of a table map event with another schema and table name.
 pub fn with_table(
     map: &[u8],
     (schema, table): (&[u8], &[u8]),
@@ -82,14 +82,14 @@ pub fn with_statement(
     ))
 }
 
-/// The event as it would stand at this offset of a file. `checksums` says whether it has one, and whether it gets one.
+/// Rewrites an event for this file offset. `checksums` says whether the input has one, and whether the output gets one.
 pub fn at_offset(event: &[u8], offset: u32, checksums: (bool, bool)) -> Result<Vec<u8>, Malformed> {
     let mut event = content(event, checksums.0).to_vec();
     let length = event.len() + usize::from(checksums.1) * CHECKSUM_LENGTH;
     let kind = EventHeader::parse(&event)?.kind;
     event[POSITION_OFFSET..POSITION_OFFSET + 4]
         .copy_from_slice(&offset.wrapping_add(length as u32).to_le_bytes());
-    // A replica would take the logical times of several servers for those of one. Without any it applies in order.
+    // Clear the logical timestamps, which a replica would assume to come from one server. It then applies in order.
     const LOGICAL_TIMES: usize = EVENT_HEADER_LENGTH + 1 + 16 + 8 + 1;
     if kind == EventType::GTID
         && let Some(times) = event.get_mut(LOGICAL_TIMES..LOGICAL_TIMES + 16)
@@ -99,7 +99,7 @@ pub fn at_offset(event: &[u8], offset: u32, checksums: (bool, bool)) -> Result<V
     Ok(finished(event, checksums.1))
 }
 
-/// What an idle source sends.
+/// Builds the heartbeat event that an idle source sends.
 #[must_use]
 pub fn heartbeat(server_id: u32, file: &str, offset: u32, has_checksum: bool) -> Vec<u8> {
     let like = [
@@ -115,8 +115,8 @@ pub fn heartbeat(server_id: u32, file: &str, offset: u32, has_checksum: bool) ->
     )
 }
 
-/// Selects the row events of some tables of one transaction. Each becomes a statement of its own, with its table map, so
-/// that any other event can be left out.
+/// Selects a transaction's row events for some tables. Each becomes a separate statement with its own table map, so
+/// that any other event can be omitted.
 #[derive(Debug, Default)]
 pub struct ChosenTables {
     maps: BTreeMap<Vec<u8>, Vec<u8>>,

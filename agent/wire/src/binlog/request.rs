@@ -4,14 +4,14 @@ use crate::{Malformed, PayloadReader};
 
 const NON_BLOCK: u16 = 1;
 const BY_GTID: u16 = 4;
-/// The first and last byte of the count in a set with tags.
+/// The marker in the first and last byte of the UUID count of a GTID set with tags.
 const TAGGED: u64 = 1 << 56 | 1;
 
 /// The transactions of one source, as inclusive intervals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Intervals {
     pub sid: [u8; 16],
-    /// At most 32 bytes; empty: no tag.
+    /// The GTID tag, of at most 32 bytes. Empty if there is none.
     pub tag: Vec<u8>,
     pub intervals: Vec<(u64, u64)>,
 }
@@ -20,12 +20,12 @@ pub struct Intervals {
 pub struct DumpRequest {
     pub server_id: u32,
     pub have: Vec<Intervals>,
-    /// The source ends the stream at the end of its log, and does not wait for more.
+    /// Whether the source ends the stream at the end of its log, instead of waiting for more.
     pub ends: bool,
 }
 
 impl DumpRequest {
-    /// Reads the command's arguments. A file and a position in them are passed over: they mean something on one server only.
+    /// Parses the command's arguments. The file name and position are ignored, because they apply to one server only.
     pub fn parse(arguments: &[u8]) -> Result<Self, Malformed> {
         let mut reader = PayloadReader::new(arguments);
         let (flags, server_id, name_length) = (reader.u16()?, reader.u32()?, reader.u32()?);
@@ -39,7 +39,7 @@ impl DumpRequest {
         })
     }
 
-    /// The command's arguments.
+    /// Encodes the command's arguments.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let count = self.have.len() as u64;
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_read_as_it_was_written_and_never_in_part() {
+    fn a_dump_request_round_trips_and_a_truncated_one_is_refused() {
         for (tag, ends) in [("", false), ("night", true)] {
             let source = |sid| Intervals {
                 sid: [sid; 16],

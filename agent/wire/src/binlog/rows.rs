@@ -17,7 +17,7 @@ const STRING: u8 = 254;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Size {
     Fixed(usize),
-    /// A length of so many bytes comes first.
+    /// The value is preceded by its length, which takes this many bytes.
     Prefixed(usize),
 }
 
@@ -49,7 +49,7 @@ fn little_endian(bytes: &[u8]) -> u64 {
     bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// The stored length of so many decimal digits.
+/// The number of bytes in which MySQL stores this many DECIMAL digits.
 #[must_use]
 pub fn digits_length(digits: usize) -> usize {
     digits / 9 * 4 + [0, 1, 1, 2, 2, 3, 3, 4, 4][digits % 9]
@@ -126,7 +126,7 @@ pub struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// None for an event without rows. Fails for rows in a form that cannot be split.
+    /// Returns `None` if this is not a row event. Fails for rows in a format that cannot be split.
     pub fn parse(event: &'a [u8], has_checksum: bool) -> Result<Option<Self>, Malformed> {
         let kind = EventHeader::parse(event)?.kind;
         match kind.0 {
@@ -168,7 +168,7 @@ impl<'a> Rows<'a> {
         self.split(table, &logged, visit)
     }
 
-    /// The same for any `binlog_row_image`. A column that is not logged looks like NULL.
+    /// Like `each_image`, but for any `binlog_row_image`. A column that is not logged appears as NULL.
     pub fn each_partial_image<E: From<Malformed>>(
         mut self,
         table: &TableMap,
@@ -239,7 +239,7 @@ pub fn is_xa_prepare(event: &[u8]) -> bool {
 pub fn statement_event(like: &[u8], schema: &str, text: &str, has_checksum: bool) -> Vec<u8> {
     /// The status variable for character sets: utf8mb4_0900_ai_ci for client, connection and server.
     const UTF8: [u8; 7] = [4, 255, 0, 255, 0, 255, 0];
-    // Thread and duration, then the lengths and the error.
+    // The thread id and execution time, then the lengths and the error code.
     let head = [
         0,
         0,
@@ -268,7 +268,7 @@ mod tests {
         [&[0, 0, 0, 0, kind, 0, 0, 0, 0][..], &length, &[0; 6], body].concat()
     }
 
-    /// INT, VARCHAR of 300 bytes, CHAR of 400 bytes, ENUM, DECIMAL(10,2).
+    /// A table with the columns INT, VARCHAR of 300 bytes, CHAR of 400 bytes, ENUM and DECIMAL(10,2).
     fn table() -> TableMap {
         let columns = [5, 3, 15, 254, 254, 246];
         let metadata = [8, 44, 1, 0xEE, 144, 247, 1, 10, 2];
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_has_two_images_and_a_cut_event_has_none() {
+    fn an_update_has_two_row_images_and_a_truncated_event_is_an_error() {
         let head = [9, 0, 0, 0, 0, 0, 0, 0, 2, 0, 5, 0xFF, 0xFF];
         let before = b"\0\x07\0\0\0\x02\0ab\x01\0c\x02\x80\0\0\x01\x32";
         let whole = event(31, &[&head[..], before, b"\x1E\x08\0\0\0"].concat());

@@ -14,18 +14,18 @@ use super::{
 use crate::{Malformed, PayloadReader};
 
 const FLAG_ARTIFICIAL: u16 = 0x20;
-/// In a commit time: that of the first primary follows.
+/// A flag in the commit timestamp: the original primary's commit timestamp follows.
 const ORIGINAL_TIME_FOLLOWS: u64 = 1 << 55;
 
-/// What a GTID event says of its transaction.
+/// The facts about a transaction that its GTID event contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Begin {
     pub id: TransactionId,
-    /// Its logical time, which begins anew in each file.
+    /// The transaction's logical timestamp, which restarts in each file.
     pub sequence: u64,
-    /// When its first primary committed it. It is the same in the log of every server.
+    /// The time of the commit on the original primary. It is the same in every server's log.
     pub time_us: u64,
-    /// Of all its events, this one included.
+    /// The total length of the transaction's events, including the GTID event.
     pub length: u64,
 }
 
@@ -33,7 +33,7 @@ pub struct Begin {
 pub enum Event<'a> {
     Format,
     Heartbeat,
-    /// Anything else between two transactions.
+    /// Any other event between two transactions.
     Between,
     Begin(Begin),
     Table {
@@ -44,7 +44,7 @@ pub enum Event<'a> {
         schemas: Vec<&'a [u8]>,
         text: &'a [u8],
     },
-    /// Anything else in a transaction.
+    /// Any other event inside a transaction.
     Inside,
 }
 
@@ -56,13 +56,13 @@ pub struct StreamReader {
 }
 
 impl StreamReader {
-    /// Whether the last transaction lacks events.
+    /// Whether the current transaction is still incomplete.
     #[must_use]
     pub fn is_inside(&self) -> bool {
         self.remaining > 0
     }
 
-    /// Whether the events behind the last format description end with a checksum.
+    /// Whether the events after the last format description end with a checksum.
     #[must_use]
     pub fn has_checksums(&self) -> bool {
         self.has_checksums
@@ -163,7 +163,7 @@ impl Begin {
         let (sequence, mut time_us) = (variable_signed(reader)?.cast_unsigned(), 0);
         loop {
             match (variable_unsigned(reader)?, variable_unsigned(reader)?) {
-                // This server's commit time, then the first primary's where it differs.
+                // This server's commit time, followed by the original primary's if that differs.
                 (6 | 7, value) => time_us = value,
                 (8, length) => {
                     return Ok(Self {
@@ -211,7 +211,7 @@ fn statement(mut reader: PayloadReader<'_>) -> Result<Event<'_>, Malformed> {
     })
 }
 
-/// Status variable 12 of a statement. Those in front of it do not say their lengths.
+/// Reads status variable 12, the changed schemas. Earlier variables have no length prefix, so each must be known.
 fn changed_schemas(mut status: PayloadReader<'_>) -> Result<Vec<&[u8]>, Malformed> {
     loop {
         match status.u8()? {
@@ -231,7 +231,7 @@ fn changed_schemas(mut status: PayloadReader<'_>) -> Result<Vec<&[u8]>, Malforme
     }
 }
 
-/// The event by which a source says that a file begins. `format` is the description that it sent last, or empty at the start of a dump.
+/// Builds the ROTATE event that announces a file. `format` is the last format description sent, or empty at first.
 #[must_use]
 pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
     let has_checksum = format_has_checksums(format).unwrap_or(true);
@@ -247,7 +247,7 @@ pub fn rotation(server_id: u32, file: &str, format: &[u8]) -> Vec<u8> {
     event
 }
 
-/// The events of one whole transaction without its tables and rows. Its GTID event gets the new length. `None`: it has no untagged GTID.
+/// Removes a transaction's table maps and row events, and updates its GTID event's length. `None` if no untagged GTID.
 #[must_use]
 pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>>> {
     let is_kept = |event: &&&[u8]| EventHeader::parse(event).is_ok_and(|it| !it.kind.is_of_rows());
@@ -259,7 +259,7 @@ pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>
     let length = kept.iter().map(Vec::len).sum::<usize>() as u64;
     let gtid = kept.first_mut()?;
     let field = length_field(gtid).ok()?;
-    // The field keeps its width, which the smaller number fits. So the event's own length stays.
+    // The smaller number fits the field's existing width, so the event's own length does not change.
     let width = field.len();
     gtid.get_mut(field)?
         .copy_from_slice(length.to_le_bytes().get(..width)?);
@@ -270,7 +270,7 @@ pub fn without_rows(events: &[&[u8]], has_checksums: bool) -> Option<Vec<Vec<u8>
     Some(kept)
 }
 
-/// Where an untagged GTID event has the length of its transaction, without the byte that says the field's width.
+/// The byte range of the transaction length in an untagged GTID event, excluding the byte that gives its width.
 pub(super) fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
     let reader = &mut PayloadReader::new(event);
     if EventHeader::parse(reader.take(EVENT_HEADER_LENGTH)?)?.kind != EventType::GTID {
@@ -287,7 +287,7 @@ pub(super) fn length_field(event: &[u8]) -> Result<Range<usize>, Malformed> {
     Ok(start + usize::from(end - start > 1)..end)
 }
 
-/// An event that ends with a checksum, for a reader that expects none.
+/// Removes the checksum from an event, for a reader that expects none.
 #[must_use]
 pub fn without_checksum(event: &[u8]) -> Vec<u8> {
     const LENGTH_OFFSET: usize = 9;

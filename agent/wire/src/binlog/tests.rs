@@ -60,7 +60,7 @@ fn id(tag: &[u8], gno: u64) -> TransactionId {
 }
 
 #[test]
-fn transactions_and_their_offsets() {
+fn transactions_are_found_with_their_gtids_and_offsets() {
     let mut seen = Vec::new();
     let none = find_transaction(&whole_file(), |transaction| {
         seen.push(transaction.clone());
@@ -106,7 +106,7 @@ fn a_torn_event_at_the_end_is_not_an_error() {
 }
 
 #[test]
-fn what_is_wrong_is_told() {
+fn invalid_binary_log_files_give_specific_errors() {
     assert_eq!(
         find_transaction(b"", |_| true),
         Err(BinlogError::NotABinlog)
@@ -136,7 +136,7 @@ fn what_is_wrong_is_told() {
 }
 
 #[test]
-fn variable_length_integers() {
+fn variable_length_integers_are_decoded() {
     let cases: [(&[u8], u64); 5] = [
         (&[0x02], 1),
         (&[0xE5, 0x02], 0xB9),
@@ -160,7 +160,7 @@ fn variable_length_integers() {
 
 proptest! {
     #[test]
-    fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300), place in 4usize..400, value: u8) {
+    fn parsing_arbitrary_or_corrupted_events_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300), place in 4usize..400, value: u8) {
         let _ = find_transaction(&[&MAGIC, &bytes[..]].concat(), |_| false);
         let mut broken = whole_file();
         let place = place.min(broken.len() - 1);
@@ -173,7 +173,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_tells_time_and_length_and_refuses_damage() {
+fn the_stream_reader_returns_commit_time_and_length_and_refuses_damaged_events() {
     use stream::{Begin, Event, StreamReader};
     for (event, id, sequence, time_us, length) in [
         (GTID_5, id(b"", 5), 6, 0x0006_60df_fa88_c1e1, 283),

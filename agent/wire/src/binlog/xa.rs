@@ -1,4 +1,4 @@
-//! Recognises the events of XA transactions, and builds the events that let one pass as a plain transaction.
+//! Recognises the events of XA transactions, and builds the events that turn one into a plain transaction.
 
 use super::edit::{FLAG_ARTIFICIAL, LENGTH_OFFSET, content, event, finished};
 use super::stream::length_field;
@@ -9,7 +9,7 @@ use crate::reader::put_lenenc;
 const IGNORABLE: u8 = 28;
 const FLAG_IGNORABLE: u8 = 0x80;
 
-/// An XA statement as a server logs it, with the transaction's name: `X'61',X'',1`.
+/// An XA statement as a server logs it, with its XID, such as `X'61',X'',1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum XaStatement<'a> {
     Start(&'a [u8]),
@@ -33,13 +33,13 @@ impl<'a> XaStatement<'a> {
     }
 }
 
-/// The event that commits a transaction of InnoDB.
+/// Builds the XID event that commits an InnoDB transaction.
 #[must_use]
 pub fn commit_event(like: &[u8], has_checksum: bool) -> Vec<u8> {
     event(like, (EventType::XID.0, 0), &[0; 8], has_checksum)
 }
 
-/// An event of the same length that readers skip.
+/// Builds an ignorable event with the same length as `original`.
 #[must_use]
 pub fn blanked(original: &[u8], has_checksum: bool) -> Vec<u8> {
     let length = content(original, has_checksum)
@@ -53,7 +53,7 @@ pub fn blanked(original: &[u8], has_checksum: bool) -> Vec<u8> {
     )
 }
 
-/// A rotation to the file and position that a heartbeat names. `None`: it is of the newer kind.
+/// Builds a ROTATE event to the file and position in a heartbeat. Returns `None` for the newer heartbeat format.
 #[must_use]
 pub fn rotation_at(heartbeat: &[u8], has_checksum: bool) -> Option<Vec<u8>> {
     let header = EventHeader::parse(heartbeat)
@@ -70,7 +70,7 @@ pub fn rotation_at(heartbeat: &[u8], has_checksum: bool) -> Option<Vec<u8>> {
     ))
 }
 
-/// The same GTID event for a transaction that has `rest_length` bytes behind it. Fails for a tagged GTID.
+/// Rewrites a GTID event for a transaction with `rest_length` bytes after that event. Fails for a tagged GTID.
 pub fn with_length(
     gtid: &[u8],
     rest_length: u64,
@@ -80,7 +80,7 @@ pub fn with_length(
     let start = field.start - usize::from(field.len() > 1);
     let behind = content(gtid, has_checksum).get(field.end..);
     let behind = behind.ok_or(Malformed("GTID event without its checksum"))?;
-    // The number counts its own bytes.
+    // The length includes the length field itself, whose width depends on its value.
     let mut length = gtid.len() as u64;
     loop {
         let mut event = gtid[..start].to_vec();
@@ -99,7 +99,7 @@ mod tests {
     use crate::binlog::stream::Begin;
 
     #[test]
-    fn a_gtid_event_takes_any_length() {
+    fn a_gtid_event_can_be_rewritten_with_any_transaction_length() {
         let body = [&[0][..], &[1; 16], &[1; 8], &[0; 24], &[200], &[9; 4]].concat();
         for has_checksum in [false, true] {
             let short = event(&[], (EventType::GTID.0, 0), &body, has_checksum);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn statements_are_told_apart() {
+    fn logged_xa_statements_are_recognised() {
         for (text, expected) in [
             (
                 "XA START X'61',X'',1",

@@ -121,7 +121,7 @@ fn check(answer: Answer, capabilities: Capabilities, wire: Wire, expected: &str)
 }
 
 #[test]
-fn single_answers() {
+fn single_packet_responses_are_scanned_and_summarised() {
     let none = ServerStatus::default();
     let summary = check(
         Answer::Single,
@@ -163,7 +163,7 @@ fn single_answers() {
 }
 
 #[test]
-fn results_of_queries() {
+fn result_sets_are_scanned_with_and_without_deprecate_eof() {
     let none = ServerStatus::default();
     for (capabilities, end) in [(OLD, "eof"), (NEW, "ok-rows")] {
         for rows in [0, 1, 50] {
@@ -186,7 +186,7 @@ fn results_of_queries() {
 }
 
 #[test]
-fn several_results() {
+fn a_multi_result_response_is_scanned_to_its_last_result() {
     let more = ServerStatus::MORE_RESULTS;
     let none = ServerStatus::default();
     for (capabilities, expected) in [(OLD, "eof ok eof ok"), (NEW, "ok-rows ok ok-rows ok")] {
@@ -208,9 +208,9 @@ fn several_results() {
     );
 }
 
-/// Behind the OUT parameters of a CALL old clients get an EOF without the flag that the OK follows.
+/// After the OUT parameters of a CALL, old clients get an EOF without the more-results flag, although an OK follows.
 #[test]
-fn out_parameters_are_not_the_end() {
+fn the_response_to_a_call_continues_after_its_out_parameters() {
     let flags = ServerStatus::PS_OUT_PARAMS.with(ServerStatus::MORE_RESULTS);
     let none = ServerStatus::default();
     let wire = Wire::default()
@@ -226,7 +226,7 @@ fn out_parameters_are_not_the_end() {
 }
 
 #[test]
-fn an_error_in_the_middle_of_rows_ends_all() {
+fn an_error_in_the_middle_of_rows_ends_the_response() {
     let wire = Wire::default()
         .packet(&[1])
         .packet(b"\x03def")
@@ -236,7 +236,7 @@ fn an_error_in_the_middle_of_rows_ends_all() {
 }
 
 #[test]
-fn an_answer_that_breaks_off_tells_where() {
+fn an_incomplete_response_reports_its_last_packet_boundary() {
     let wire = Wire::default()
         .packet(&[1])
         .packet(b"\x03def")
@@ -247,7 +247,7 @@ fn an_answer_that_breaks_off_tells_where() {
     let mut scanner = ResponseScanner::new(Answer::Results, NEW);
     let step = scanner.feed(&begun[..begun.len() - 1]).unwrap();
     assert_eq!((step.consumed, scanner.boundary()), (whole_rows, Some(4)));
-    // One that is too long to wait for is sent on, and nothing can be said in the middle of it.
+    // A packet too long to buffer is forwarded in pieces, and no error can be inserted in the middle of it.
     let begun = Wire(begun, 4).packet(&[b'a'; WHOLE_LENGTH_MAX + 1]).0;
     let length = begun.len() - 1;
     let step = scanner.feed(&begun[whole_rows..length]).unwrap();
@@ -258,7 +258,7 @@ fn an_answer_that_breaks_off_tells_where() {
 }
 
 #[test]
-fn a_cursor_has_no_rows_yet() {
+fn a_response_that_opens_a_cursor_ends_without_rows() {
     let cursor = ServerStatus::CURSOR_EXISTS;
     check(
         Answer::Results,
@@ -277,9 +277,9 @@ fn a_cursor_has_no_rows_yet() {
     );
 }
 
-/// Behind the number of columns stands whether definitions follow; the EOF behind them is there for old clients all the same.
+/// A flag after the column count says whether definitions follow. Old clients get the EOF after them either way.
 #[test]
-fn definitions_that_were_switched_off() {
+fn results_without_column_definitions_are_scanned() {
     let none = ServerStatus::default();
     let optional = Capabilities::OPTIONAL_RESULTSET_METADATA;
     for (capabilities, end) in [(OLD, "eof"), (NEW, "ok-rows")] {
@@ -304,7 +304,7 @@ fn definitions_that_were_switched_off() {
 }
 
 #[test]
-fn a_row_of_16_mib_that_begins_like_an_end() {
+fn a_16_mib_row_that_starts_with_0xfe_is_not_taken_for_eof() {
     let mut row = vec![0xFE, 0, 0, 0, 1, 0, 0, 0, 0];
     row.resize(PAYLOAD_LENGTH_MAX + 10, 0xFE);
     let exact = vec![0xFE; PAYLOAD_LENGTH_MAX];
@@ -325,7 +325,7 @@ fn a_row_of_16_mib_that_begins_like_an_end() {
 }
 
 #[test]
-fn prepare_with_parameters_and_columns() {
+fn prepare_responses_are_scanned_with_any_parameter_and_column_counts() {
     for (parameters, columns) in [(0u16, 0u16), (2, 0), (0, 1), (2, 3)] {
         for (capabilities, has_definitions) in
             [(OLD, true), (NEW, true), (OLD, false), (NEW, false)]
@@ -355,7 +355,7 @@ fn prepare_with_parameters_and_columns() {
 }
 
 #[test]
-fn local_infile_is_told() {
+fn a_local_infile_request_is_reported_and_does_not_end_the_response() {
     let mut scanner = ResponseScanner::new(Answer::Results, NEW);
     let wire = Wire::default().packet(b"\xfb/etc/passwd").0;
     let step = scanner.feed(&wire).unwrap();

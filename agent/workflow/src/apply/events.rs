@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 pub async fn work(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
     process.retry_pause = RETRY_PAUSE;
     match Box::pin(give_or_take(process, kind)).await {
-        // No order follows `complete` or `cancel`, so nothing could resume them.
+        // Errors during clean-up are retried too, because no order follows `complete` or `cancel` to resume them.
         Err(error) if process.report.step() == WorkflowStep::Cleaning => {
             let message = error.message(&process.report, &process.inputs.borrow());
             Err(Error::Temporary(message))
@@ -39,16 +39,16 @@ pub async fn work(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
     }
 }
 
-/// Returns when the role changes.
+/// Works as the giver or the taker, and returns when the role changes.
 async fn give_or_take(process: &mut Process, kind: &impl MoveKind) -> Result<()> {
-    // An error must be reported under the present order.
+    // Take the current order first, so that any error is reported for that order.
     Job::take(process, Default::default())?;
     let case = Session::open(&process.server).await?.name_case().await?;
     let job = Job::take(process, case)?;
     if job.is_giver {
         return giver::give(process, kind, job).await;
     }
-    // The connections to a primary that was replaced may hang for long.
+    // Stop when the other primary is replaced, because connections to the old one may hang for long.
     let mut inputs = process.inputs.clone();
     let known = peer_address(&inputs.borrow());
     let is_replaced = |it: &WorkflowInput| {

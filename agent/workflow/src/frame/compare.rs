@@ -21,7 +21,7 @@ use crate::plan::{
 
 const FIRST_ROWS: u64 = 16;
 
-/// How far a pass over all flows is.
+/// The position of a comparison that goes through all flows, range by range.
 #[derive(Default)]
 pub struct Cursor {
     pub flow: usize,
@@ -37,7 +37,7 @@ pub struct Range {
 }
 
 impl Cursor {
-    /// A table without a key is one range.
+    /// Finds the next range of keys to compare. A table without a key is a single range.
     pub async fn range(&self, session: &mut Session, flow: &Flow) -> Result<Range> {
         let (from, began) = (self.last_key.clone(), Instant::now());
         let rows = self.range_rows.unwrap_or(FIRST_ROWS);
@@ -65,7 +65,7 @@ impl Range {
         key.is_within(self.from.as_deref(), self.to.as_deref())
     }
 
-    /// Reads the range from tables that together have each row once.
+    /// The query that selects `items` in this range from all `tables`. Each row is in exactly one of them.
     pub fn query(&self, items: &str, tables: &[Name], key: &Key) -> String {
         let hint = match key.index.as_str() {
             "" => NOT_A_VIEW.to_owned(),
@@ -79,7 +79,7 @@ impl Range {
     }
 }
 
-/// Only the shard makes some keys unique, so a key can have several rows.
+/// Row hashes by key. A key can have several rows, because some keys are unique only within a shard.
 type Hashes = BTreeMap<RowKey, Vec<String>>;
 
 /// One side of a comparison.
@@ -98,7 +98,7 @@ impl<'a> Part<'a> {
         .map(|(tables, key, hash)| Self { tables, key, hash })
     }
 
-    /// With XOR in place of a sum, two equal rows of a table without a key would cancel out.
+    /// The row count and the sum of row hashes. With XOR, two equal rows of a table without a key would cancel out.
     async fn sum(&self, session: &mut Session, range: &Range) -> Result<(u64, u64)> {
         let items = format!("COUNT(*), SUM({}) % 18446744073709551616", self.hash);
         let sums = session
@@ -126,12 +126,12 @@ impl<'a> Part<'a> {
     }
 }
 
-/// What snapshots show of one range.
+/// The result of comparing one range of keys in snapshots of the source and the target.
 pub struct Reading {
     pub rows: u64,
-    /// An empty key stands for a table that has none.
+    /// The keys of the rows that differ. For a table without a key, an empty string marks a difference.
     pub different: BTreeSet<RowKey>,
-    /// Of the converted columns in the source and in the target.
+    /// The hashes of the converted columns, in the source and in the target.
     converted: Option<[Hashes; 2]>,
 }
 
@@ -176,7 +176,7 @@ impl Reading {
     /// Adds the rows whose converted columns are wrong. `session` must be outside the snapshot, where INSERT ... SELECT
     /// would lock the rows.
     ///
-    /// `opposite` is the flow in the other direction, if that has ever run. A conversion may round, so a row is right if
+    /// `opposite` is the reverse flow, if it has ever run. A conversion may round, so a row is correct if converting
     /// either side gives the other.
     pub async fn check_conversions(
         &mut self,
@@ -215,8 +215,8 @@ async fn converted_hashes(
     ]))
 }
 
-/// Converts the source's present values again. That says nothing about a row whose values have changed since the
-/// snapshot; the tables that a switch has left behind have no such rows.
+/// Converts the source's current values again, and returns the keys whose target values differ. Rows that changed since
+/// the snapshot cannot be checked; tables that a switch has replaced have no such rows.
 async fn misconverted(
     session: &mut Session,
     places: &Places,

@@ -19,7 +19,7 @@ fn is_named(name: &Name) -> String {
 }
 
 impl Session {
-    /// In the order of their bytes, which is the same on every server. Without the routers' counters.
+    /// The schema's tables, except the routers' counter table, sorted by bytes so that all servers agree on the order.
     pub async fn tables(&mut self, schema: &str) -> Result<Vec<String>> {
         let sql = format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_type = 'BASE TABLE'",
@@ -120,7 +120,8 @@ impl Session {
         Ok((number(&rows), number(&bytes)))
     }
 
-    /// They have definers, so the agent's account cannot create them in the shards.
+    /// Reports views, triggers and other stored programs. They have definers, so the agent cannot create them in
+    /// shards.
     pub async fn stored_objects(&mut self, schemas: &[String]) -> Result<Vec<String>> {
         let schemas = list(schemas);
         let sql = format!(
@@ -134,7 +135,7 @@ impl Session {
         Ok(found.map(|[kind, name]| format!("{kind} {name} cannot be copied to the shards; drop it, and create it again after `vtctl workflow complete`")).collect())
     }
 
-    /// MySQL scans the whole table for each range of an ENUM, or of columns in mixed order.
+    /// Whether the key allows range scans. MySQL scans the whole table for an ENUM, or for mixed ASC and DESC columns.
     pub async fn has_ranges(&mut self, name: &Name, key: &Key) -> Result<bool> {
         let orders = format!(
             "SELECT COUNT(DISTINCT collation) FROM information_schema.statistics WHERE {} AND index_name = {}",
@@ -192,7 +193,7 @@ impl Session {
             .collect())
     }
 
-    /// With the defaults of the schema `like`, which tables that are created or altered there would get.
+    /// Creates a schema with the default collation and encryption of `like`, which new or altered tables inherit.
     pub async fn create_schema(&mut self, id: u64, schema: &str, like: &str) -> Result<()> {
         let sql = format!(
             "SELECT default_collation_name, default_encryption = 'YES' FROM information_schema.schemata WHERE schema_name = {}",
@@ -235,7 +236,7 @@ impl Session {
         if constraints.is_empty() {
             return Ok(());
         }
-        // LIKE has left foreign keys out, and has given new names to checks.
+        // CREATE TABLE ... LIKE omits foreign keys and renames CHECK constraints.
         let sql = format!(
             "SELECT constraint_name FROM information_schema.table_constraints WHERE {} AND constraint_type = 'CHECK'",
             is_named(target)

@@ -19,16 +19,16 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How the taker reaches the giver's server.
 pub struct Peer {
     pub tls: ClientTls,
-    /// Reads and locks tables.
+    /// The account that reads and locks tables.
     pub reader: Account,
-    /// Reads the binary log.
+    /// The account that reads the binary log.
     pub streamer: Account,
 }
 
 pub struct Process {
     pub(crate) server: Server,
     pub(crate) peer: Peer,
-    /// For the keys of huge transactions.
+    /// The directory for temporary files with the changed keys of huge transactions.
     pub(crate) directory: PathBuf,
     pub(crate) inputs: watch::Receiver<WorkflowInput>,
     reports: watch::Sender<WorkflowReport>,
@@ -37,7 +37,7 @@ pub struct Process {
     pub(crate) retry_pause: Duration,
     /// The last order for which a switch was attempted. Each order gets one attempt.
     pub(crate) attempted: u64,
-    /// From a switch until that is verified.
+    /// The verifier of the last switch. It exists from the switch until the verification ends.
     pub(crate) verifier: Option<Box<Verifier>>,
 }
 

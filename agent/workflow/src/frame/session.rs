@@ -16,11 +16,11 @@ use crate::plan::{
     table::{joined, literal},
 };
 
-/// One statement copies a bounded number of rows, but its commit may wait for a replica, and a row may be huge.
+/// The statement timeout. A statement copies few rows, but its commit may wait for a replica, and a row may be huge.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Bounds the keys in one statement.
 pub const BATCH_BYTES_MAX: usize = 512 << 10;
-/// Which rows of `performance_schema` are of applications.
+/// A condition on a user name in `performance_schema` that matches applications, not internal accounts.
 pub const IS_APPLICATION: &str =
     "NOT REGEXP '^(vt_admin|vt_clone|vt_stream|vtr_.*|event_scheduler|system user)$'";
 
@@ -73,7 +73,7 @@ impl Session {
         Ok(())
     }
 
-    /// Adapts to a flow, and keeps DDL away from its tables until the transaction ends.
+    /// Applies a flow's session settings, and blocks DDL on its tables until the transaction ends.
     pub async fn begin_writing(&mut self, flow: &Flow) -> Result<()> {
         self.adapt_to(flow).await?;
         let lookups = flow.lookups.iter().flat_map(|it| &it.tables);
@@ -136,13 +136,13 @@ impl Session {
         Ok(self.connection.affected_rows)
     }
 
-    /// Runs DDL that concerns no table of applications.
+    /// Runs DDL that affects no application table, and marks it as internal in the binary log.
     pub async fn ddl(&mut self, id: u64, sql: &str) -> Result<()> {
         let marked = format!("{}{sql}", Mark::Internal.comment(id));
         self.run(&marked).await.map(drop)
     }
 
-    /// NULL is an empty text.
+    /// Runs a query and returns its rows as strings. NULL becomes an empty string.
     pub async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
         let rows = self.rows(sql).await?;
         Ok(Vec::from_iter(
@@ -168,14 +168,14 @@ impl Session {
         )
     }
 
-    /// What is committed, visible and acknowledged. The binary log may have more, which a failover can take back.
+    /// The committed, visible and acknowledged GTIDs. The binary log may have more, which a failover can discard.
     pub async fn executed(&mut self) -> Result<GtidSet> {
         let sql = "SELECT @@GLOBAL.gtid_executed FROM DUAL WHERE NOT @@GLOBAL.read_only";
         let set = self.column(sql).await?.pop().and_then(|it| it.parse().ok());
         set.ok_or_else(|| Error::Temporary("the primary is read-only".to_owned()))
     }
 
-    /// Waits until no earlier session with this name is left: its last statement may still commit.
+    /// Takes a named lock, and so waits for an earlier session that holds it, whose last statement may still commit.
     pub async fn claim(&mut self, name: &str) -> Result<()> {
         match self
             .number(&format!("SELECT GET_LOCK({}, 2)", literal(name)))

@@ -21,7 +21,7 @@ pub struct Verifier {
     pub remote: Option<Session>,
     pub cursor: Cursor,
     pub differences: Differences,
-    /// It follows a switch to tables that applications had used before.
+    /// Whether the switch went back to tables that applications had used before.
     pub is_return: bool,
     rows_min: u64,
     pacer: Option<Pacer>,
@@ -30,21 +30,21 @@ pub struct Verifier {
 }
 
 impl Session {
-    /// Needs REPEATABLE READ.
+    /// Opens a read-only snapshot for a long comparison. The session must use REPEATABLE READ.
     pub async fn open_long_snapshot(&mut self) -> Result<()> {
         self.run("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
             .await?;
         self.run("SAVEPOINT unlocked").await.map(drop)
     }
 
-    /// Keeps the snapshot. DDL would otherwise wait for the whole comparison, and applications behind it.
+    /// Releases metadata locks but keeps the snapshot. Otherwise DDL, and all behind it, would wait for the comparison.
     async fn release_metadata_locks(&mut self) -> Result<()> {
         self.run("ROLLBACK TO unlocked").await.map(drop)
     }
 }
 
 impl Verifier {
-    /// The caller opens the snapshot.
+    /// Connects the verifier's session. The caller opens the snapshot later.
     pub async fn connect(server: &Server) -> Result<Box<Self>> {
         let mut snapshot = Session::open(server).await?;
         snapshot
@@ -63,7 +63,7 @@ impl Verifier {
         }))
     }
 
-    /// Reads the next range of the cursor's flow. None: it has yielded to applications.
+    /// Reads the next range of the cursor's flow. None: the read was put off because of throttling or a lock timeout.
     pub async fn read(&mut self, flow: &Flow, pace: Pace) -> Result<Option<(Range, Reading)>> {
         if !self.may_read(pace).await? {
             tokio::time::sleep(THROTTLE_PAUSE).await;
@@ -105,7 +105,7 @@ impl Verifier {
             none => none.insert(Pacer::new(&mut self.snapshot, self.began).await?),
         };
         pacer.measure(&mut self.snapshot).await?;
-        // It writes nothing, so the replicas' lag does not matter.
+        // The verifier writes nothing, so the replicas' lag does not matter.
         Ok(pacer.permit(unpaused(pace), 0).0)
     }
 }

@@ -81,7 +81,7 @@ impl Session {
                 needed.remove(&key.of_result(&row).unwrap_or_default());
             }
         }
-        // An entry may have another spelling that its collation takes for equal.
+        // The stored entry may be spelled differently and still be equal under its collation.
         let mut missing = Vec::new();
         for (entry, owner) in needed {
             if self.rows(&query(&[entry])).await?.is_empty() {

@@ -17,10 +17,10 @@ use crate::plan::{
     table::{Name, joined, literal, quoted},
 };
 
-/// MySQL rebuilds a smaller table in well under a second.
+/// The row limit for a small table, which MySQL rebuilds in well under a second.
 const SMALL_ROWS_MAX: u64 = 20_000;
 const SMALL_BYTES_MAX: u64 = 8 << 20;
-/// After so many instant changes, MySQL before 9.1 has to rebuild a table.
+/// After this many instant changes, MySQL before 9.1 has to rebuild a table.
 const ROW_VERSIONS_MAX: u64 = 64;
 
 /// With its statement, which carries the settings of the session that asked for it.
@@ -76,7 +76,8 @@ impl CopyKind for AlterTable {
         for home in &job.places.old_homes {
             let name = Name::new(home, &change.table);
             if !session.exists(&name).await? {
-                // It prevents a workflow. A direct change is left to MySQL, because an earlier statement may create the table.
+                // This stops only a workflow. A direct change is left to MySQL: an earlier statement may create the
+                // table.
                 checked.problems.push(format!(
                     "table {}.{} does not exist",
                     job.workflow.keyspace, change.table
@@ -84,7 +85,7 @@ impl CopyKind for AlterTable {
                 return Ok(checked);
             }
             let (rows, bytes) = session.size(&name).await?;
-            // The estimates may be far behind just after a load.
+            // Counts the rows, because InnoDB's estimates may be far too low just after a bulk load.
             let sql = format!(
                 "SELECT COUNT(*) FROM (SELECT 1 FROM {name} {NOT_A_VIEW} LIMIT {}) AS t",
                 SMALL_ROWS_MAX + 1 - counted.min(SMALL_ROWS_MAX)
@@ -151,7 +152,7 @@ impl AlterTable {
         session.run(&format!("USE {}", quoted(schema))).await?;
         let marked = format!("{}{statement}", Mark::Internal.comment(job.places.id));
         let outcome = session.rows_with(&self.settings(), &marked).await.map(drop);
-        // The current schema stands in the BEGIN of every later transaction, which clients of streams get.
+        // The default schema is logged with the BEGIN of every later transaction, which binary log stream clients see.
         session.run("USE information_schema").await?;
         outcome
     }
@@ -192,7 +193,7 @@ impl AlterTable {
                 Err(_) => continue,
                 Ok(()) => {}
             }
-            // INPLACE also rebuilds tables and builds indexes, and each replica would stop applying for as long.
+            // INPLACE may also rebuild the table or build an index, which would stall each replica for the same time.
             let builds = index_ids(session, trial)
                 .await?
                 .iter()
@@ -211,7 +212,7 @@ impl AlterTable {
     }
 }
 
-/// Triggers and foreign keys would stay with the old table at the switch.
+/// Reports the table's triggers, foreign keys and unsupported engine. The first two would stay with the old table.
 async fn attachments(session: &mut Session, name: &Name, problems: &mut Vec<String>) -> Result<()> {
     let (schema, table) = (literal(&name.schema), literal(&name.table));
     let sql = format!(
@@ -228,7 +229,7 @@ async fn attachments(session: &mut Session, name: &Name, problems: &mut Vec<Stri
     Ok(())
 }
 
-/// InnoDB spells the `$` of a schema's name as `@0024`.
+/// A LIKE pattern for InnoDB's name of a table. InnoDB encodes special characters, such as `$` as `@0024`.
 fn innodb_pattern(schema: &str, table: &str) -> String {
     let plain = |name: &str| {
         String::from_iter(
@@ -247,7 +248,7 @@ async fn index_ids(session: &mut Session, schema: &str) -> Result<Vec<String>> {
     session.column(&sql).await
 }
 
-/// 0 before MySQL 8.0.29, which has no such limit.
+/// The table's number of instant row versions. 0 before MySQL 8.0.29, which has no limit on them.
 async fn row_versions(session: &mut Session, schemas: &[String], table: &str) -> Result<u64> {
     const UNKNOWN_COLUMN: u16 = 1054;
     let names = schemas

@@ -109,7 +109,7 @@ impl MoveKind for MoveTables {
         Ok(open.is_empty())
     }
 
-    /// Under either of their names.
+    /// Drops these tables, whether they have their real or their parked names.
     async fn drop_copy(&self, session: &mut Session, job: &Job, schema: &str) -> Result<()> {
         let is_meant = |table: &Table| {
             let mut names = job.moved.tables.iter();

@@ -28,7 +28,7 @@ impl CopyKind for ShardKeyspace {
         layouts::plan_tables(session, job, side, Extent::Keyspace).await
     }
 
-    /// The routers' counters from an earlier time on the shards, if the switch leads there again.
+    /// The routers' counter table in the shards that the switch leads to, if they have one from earlier use.
     async fn counters(
         &self,
         session: &mut Session,

@@ -32,8 +32,8 @@ impl CopyKind for SplitShards {
         Ok(Mark::Split)
     }
 
-    /// If a split replaces the last shard: the routers' counters, and the table that takes their place at the switch. The
-    /// other shards stay writable, so a router that has missed the switch must get an error there, and no id.
+    /// If a split replaces the last shard: the routers' counter table, and the dummy that replaces it at the switch.
+    /// The other shards stay writable, so a router that has missed the switch must get an error instead of an id.
     async fn counters(
         &self,
         session: &mut Session,

@@ -1,4 +1,4 @@
-//! The flows of an online schema change: which key finds a row in both tables, and which changes a copy cannot make.
+//! Plans the copies for an online schema change: which key identifies a row in both tables, and what cannot be copied.
 
 use vt_planner::sharding::Column;
 use vt_sql::ddl::TableChange;
@@ -14,7 +14,7 @@ pub struct Alteration {
     pub back: Flow,
 }
 
-/// Whether values are equal in one column exactly if they are in the other. Otherwise copying one row could delete another.
+/// Whether the type change preserves which values are equal. If not, copying one row could delete another.
 fn keeps_identity(old: &Column, new: &Column) -> bool {
     let is_variable = |it| ["varchar", "varbinary"].contains(&type_name(it));
     has_same_type(old, new)
@@ -22,7 +22,7 @@ fn keeps_identity(old: &Column, new: &Column) -> bool {
         || is_variable(old) && is_variable(new) && old.collation == new.collation
 }
 
-/// The same key in the new table, which must have an index for it.
+/// Returns the corresponding key in the new table, which must have an index on it.
 fn key_in(new: &Table, old: &Table, key: &Key, change: &TableChange) -> Option<Key> {
     let names = key.columns.iter().map(|it| {
         let name = change.new_name(&it.name)?;
@@ -37,7 +37,7 @@ fn key_in(new: &Table, old: &Table, key: &Key, change: &TableChange) -> Option<K
     Key::of(new, &index.name, &names)
 }
 
-/// Fails with the reason why the change cannot be made by a copy.
+/// Plans the copy for a schema change, or returns the reason why a copy cannot make it.
 pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration, String> {
     if Key::candidates(old).next().is_none() {
         return Err(Key::missing(&old.name));
@@ -85,8 +85,8 @@ pub fn plan(change: &TableChange, old: &Table, new: &Table) -> Result<Alteration
     Ok(Alteration { forward, back })
 }
 
-/// The generated columns, unless the change may give one of them other values. MySQL then computes them from columns
-/// that are compared.
+/// Returns the generated columns, or none if the change may alter any of their values. In that case MySQL computes them
+/// from columns that are compared.
 fn unaffected_generated(flow: &Flow, old: &Table, new: &Table) -> Vec<(Column, Column)> {
     let [before, after] =
         [old, new].map(|it| Vec::from_iter(it.columns.iter().filter(|it| it.is_generated)));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_converted_in_the_servers_zone() {
+    fn converting_timestamp_to_datetime_needs_the_local_time_zone() {
         let with = |definition: &str| table(&["id int", &format!("at {definition}")], &["id"]);
         for (new, needs) in [("timestamp(6)", false), ("datetime", true)] {
             let found = planned("MODIFY at X", &with("timestamp"), &with(new)).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_expression_over_times_needs_the_servers_zone() {
+    fn only_an_expression_on_time_columns_needs_the_local_time_zone() {
         for (expression, needs) in [("(`id` + 1)", false), ("cast(`At` as date)", true)] {
             let mut table = table(&["id int", "at timestamp"], &["id"]);
             table.expressions.push(expression.to_owned());
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_over_times_needs_the_local_zone() {
+    fn a_default_that_depends_on_the_time_zone_needs_the_local_zone() {
         for (column, default, needs) in [
             ("x int", "hour(`at`)", true),
             ("x char(30)", "now()", true),
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn new_dates_are_checked_but_existing_ones_are_not() {
+    fn dates_are_validated_only_when_the_change_creates_them() {
         let with = |definition: &str| table(&["id int", definition], &["id"]);
         for (change, old, new, wanted) in [
             ("MODIFY a X", "a varchar(20)", "a date", (true, false)),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_rounds_nothing() {
+    fn the_reverse_copy_checks_that_no_value_would_be_rounded() {
         let with = |definition: &str| table(&["id int", &format!("a {definition}")], &["id"]);
         let as_float =
             |it: &str| crate::plan::exact::nearest_float(&format!("CAST({it} AS DOUBLE)"));

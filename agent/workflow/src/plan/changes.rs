@@ -1,5 +1,5 @@
-//! Reads the binary log for the keys of changed rows, and for what makes a copy useless: DDL on its tables, and writes
-//! to it by anybody else.
+//! Reads the binary log for the keys of changed rows, and for events that invalidate a copy: DDL on its tables, and
+//! writes to it by anybody but the engine.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::places::Places;
 use super::table::Name;
 use crate::error::{Error, Result};
 
-/// The event's type of a LOAD DATA that is logged as a statement, and where an event has its type.
+/// The event type of a LOAD DATA that is logged as a statement, and the offset of the type in an event.
 const EXECUTE_LOAD_QUERY: u8 = 18;
 const TYPE_OFFSET: usize = 4;
 
@@ -28,8 +28,8 @@ fn logged_as_statement(gtid: &GtidSet) -> Error {
     ))
 }
 
-/// Keys of rows, each with the number of its flow. If a flow has extra columns, a key that now means another row or none
-/// is also there under that number plus the number of flows. Its new row must not inherit their values.
+/// A set of row keys, each with its flow's number. If a flow has extra columns, a key that now means another row or
+/// none is also stored under that number plus the number of flows, so that its new row does not inherit their values.
 pub trait KeySet: Sized {
     fn empty(&self) -> Self;
     fn is_empty(&self) -> bool;
@@ -40,11 +40,11 @@ pub trait KeySet: Sized {
 #[derive(Debug)]
 struct Transaction<K> {
     gtid: GtidSet,
-    /// The engine's own transactions begin with a change of its state table. Under LOCK TABLES the log names every locked
-    /// table before those rows, so only rows tell who wrote where.
+    /// Whether this is the engine's own transaction, which begins by changing its state table. Under LOCK TABLES, table
+    /// maps for all locked tables come first, so only row events show who wrote where.
     is_own: bool,
     has_rows: bool,
-    /// The copies among its tables, by their ids.
+    /// The copy's tables that this transaction maps, by table id.
     targets: BTreeMap<u64, Name>,
     /// The source tables, by their ids in this transaction, each with its flow.
     tables: BTreeMap<u64, (usize, TableMap)>,
@@ -56,11 +56,11 @@ struct Transaction<K> {
 pub struct Changes<K> {
     /// The rows to copy again.
     pub keys: K,
-    /// Every whole transaction that was read, and all before the start.
+    /// The GTIDs of all completely read transactions, and of all before the start position.
     pub seen: GtidSet,
-    /// The workflow's last switch among them.
+    /// The GTID of the workflow's last switch among those transactions.
     pub switch: Option<GtidSet>,
-    /// Rows stand in the log at XA PREPARE, but become visible at XA COMMIT. By XID, with the GTID of the PREPARE.
+    /// The GTID and keys of prepared transactions, by XID. Rows are logged at XA PREPARE but visible only at XA COMMIT.
     prepared: BTreeMap<Vec<u8>, (GtidSet, K)>,
     open: Option<Transaction<K>>,
     reader: StreamReader,
@@ -94,7 +94,7 @@ impl<K: KeySet> Changes<K> {
         self.open.is_some()
     }
 
-    /// What need not be read again once `keys` have been copied.
+    /// The GTIDs that need not be read again once `keys` have been copied.
     pub fn position(&self) -> GtidSet {
         let open = self.prepared.values();
         open.fold(self.seen.clone(), |position, (gtid, _)| {
@@ -238,7 +238,7 @@ impl<K: KeySet> Changes<K> {
         Ok(())
     }
 
-    /// A view, a trigger or a function can hide the table's name, but the event lists every schema that was changed.
+    /// Whether a logged statement may change our rows. A view, trigger or function can hide the table, not the schema.
     fn may_change_rows(&self, schemas: &[&[u8]], logged: &Logged<'_>) -> bool {
         let is_ours = |schema: &&[u8]| {
             let schema = self.case.key(&String::from_utf8_lossy(schema));

@@ -1,14 +1,14 @@
-//! Tells a real duplicate from a unique value that has moved from one row to another between their copies.
+//! Distinguishes a real duplicate key from a unique value that moved from one row to another while they were copied.
 
-/// While the log shows no change. It may show one a moment after the change has become visible.
+/// The most retries while the binary log shows no change. A change may be visible shortly before it is read there.
 const QUIET_TRIES_MAX: u32 = 8;
-/// With the same value, while other rows change.
+/// The most retries for the same duplicate value, while other rows keep changing.
 const SAME_TRIES_MAX: u32 = 50;
 const TRIES_MAX: u32 = 200;
 
 #[derive(Debug, Default)]
 struct Count {
-    /// Since the last insert that succeeded.
+    /// The number of failed inserts since the last successful one.
     tries: u32,
     passes: u32,
 }
@@ -19,7 +19,7 @@ impl Count {
     }
 }
 
-/// The duplicates of one transaction of the engine.
+/// Counts the duplicate key errors in one transaction of the engine.
 #[derive(Debug, Default)]
 pub struct Duplicates {
     all: Count,
@@ -30,7 +30,7 @@ pub struct Duplicates {
 }
 
 impl Duplicates {
-    /// An insert has met a duplicate. `has_changes` says whether the log has had more changed rows since.
+    /// Records a duplicate key error. `has_changes` says whether the binary log has shown more changed rows since.
     pub fn failed(&mut self, message: &str, has_changes: bool) {
         if self.message != message {
             (self.message, self.same) = (message.to_owned(), Count::default());
@@ -44,19 +44,19 @@ impl Duplicates {
         (self.all.tries, self.same.tries, self.quiet_tries) = (0, 0, 0);
     }
 
-    /// The rows that were deleted to make room are inserted now. Two equal rows that change all the time would push
-    /// each other out for ever.
+    /// Counts a pass that reinserts the rows that were deleted to make room. Without a limit, two equal rows that keep
+    /// changing would displace each other forever.
     pub fn begin_pass(&mut self) {
         self.all.passes += 1;
         self.same.passes += 1;
     }
 
-    /// Whether one more duplicate is a real one.
+    /// Whether the next duplicate key error counts as a real duplicate.
     pub fn is_last_try(&self) -> bool {
         self.quiet_tries >= QUIET_TRIES_MAX || self.same.most() >= SAME_TRIES_MAX
     }
 
-    /// Whether values move faster than rows are copied. That says nothing against the data.
+    /// Whether unique values move between rows faster than rows are copied. This does not mean that the data is wrong.
     pub fn is_outrun(&self) -> bool {
         self.all.most() >= TRIES_MAX
     }
@@ -66,7 +66,7 @@ impl Duplicates {
 mod tests {
     use super::*;
 
-    /// The attempt after which the engine gives up, and whether it blames the data.
+    /// Returns the attempt after which the engine gives up, and whether it reports a real duplicate.
     fn end(attempt: impl Fn(&mut Duplicates, &str)) -> Option<(u32, bool)> {
         let mut duplicates = Duplicates::default();
         (1..1_000).find_map(|number| {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duplicate_that_stays_is_real() {
+    fn a_persistent_duplicate_is_reported_as_real() {
         let real = |tries| Some((tries, true));
         assert_eq!(end(|it, _| it.failed("a", false)), real(QUIET_TRIES_MAX));
         assert_eq!(end(|it, _| it.failed("a", true)), real(SAME_TRIES_MAX));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_move_are_not_blamed() {
+    fn unique_values_that_move_between_rows_are_not_reported_as_duplicates() {
         let outrun = Some((TRIES_MAX, false));
         assert_eq!(end(|it, value| it.failed(value, true)), outrun);
         assert_eq!(end(in_a_pass), outrun);

@@ -6,12 +6,12 @@ use vt_sql::ddl::AlterSettings;
 use super::flow::Flow;
 use super::table::{has_same_type, joined, type_name};
 
-/// The session that asked for a schema change, or else the server's defaults.
+/// The settings of the session that requested a schema change, or else the server's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Environment {
-    /// With `time_zone` and `sql_mode` as the server shows them.
+    /// The settings, with `time_zone` and `sql_mode` as the server shows them.
     pub settings: AlterSettings,
-    /// Of that zone, in seconds. None: it may have daylight saving time.
+    /// The time zone's UTC offset in seconds, or `None` if it may have daylight saving time.
     pub utc_offset: Option<i64>,
 }
 
@@ -23,7 +23,7 @@ impl Environment {
 }
 
 impl Flow {
-    /// Of the session that copies. The binary log has TIMESTAMP keys in UTC.
+    /// The UTC offset of the copying session. It is needed because the binary log has TIMESTAMP keys in UTC.
     pub fn utc_offset(&self) -> i64 {
         self.environment
             .utc_offset
@@ -31,8 +31,8 @@ impl Flow {
             .unwrap_or(0)
     }
 
-    /// The SET for a session that copies or compares its rows. It is always strict: a value that a lenient session
-    /// would cut off stops the copy.
+    /// The SET statement for a session that copies or compares rows. It is always strict, so that a value that would be
+    /// truncated stops the copy.
     pub fn session_settings(&self) -> String {
         let environment = &self.environment;
         let mut modes = vec!["STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"];
@@ -65,7 +65,7 @@ impl Flow {
     /// Why a copy in this environment would store other values than it should.
     pub fn environment_problem(&self) -> Option<String> {
         let (environment, table) = (&self.environment, &self.table);
-        // MySQL passes a TIMESTAMP through the session's zone, so one in the hour that repeats would move by an hour.
+        // MySQL converts a TIMESTAMP via the session's zone, so one in the repeated DST hour would shift by an hour.
         let may_shift = self.needs_local_time && environment.utc_offset.is_none();
         // The copy cannot use this mode, because the keys in the binary log are not padded.
         let pads = environment.has_mode("PAD_CHAR_TO_FULL_LENGTH") && !self.is_exact;

@@ -1,11 +1,11 @@
-//! Keeps the way back of a schema change from altering a value. Strict mode refuses values that are too large, but it
-//! rounds numbers and times, and drops spaces at the end of a text.
+//! Prevents the reverse copy of a schema change from altering a value. Strict mode refuses values that are too large,
+//! but it rounds numbers and times, and drops trailing spaces.
 
 use vt_planner::sharding::{Column, ColumnKind};
 
 use super::table::{has_same_type, is_date, is_integer, quoted};
 
-/// The numbers of `decimal(10,2)`, counted from 1.
+/// The `at`-th number, counted from 1, in a column type such as `decimal(10,2)`.
 fn size(column: &Column, at: usize) -> Option<u32> {
     column
         .definition
@@ -15,7 +15,7 @@ fn size(column: &Column, at: usize) -> Option<u32> {
         .ok()
 }
 
-/// The value of `from`, or a text that `to` rejects if it would alter that value. None: it alters none.
+/// SQL for the value of `from` that yields an invalid text if `to` would alter the value. None: no check is needed.
 pub fn unrounded(from: &Column, to: &Column) -> Option<String> {
     let value = quoted(&from.name);
     if has_same_type(from, to) {
@@ -51,7 +51,7 @@ pub fn nearest_float(double: &str) -> String {
     format!("ROUND({double} / {unit}) * {unit}")
 }
 
-/// What `to` would hold of a value, in a type that compares exactly with it.
+/// SQL for `value` as column `to` would store it, cast to a type that compares exactly with the original.
 fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
     let is_text = from.kind.is_string();
     let has_fraction = is_text
@@ -73,7 +73,7 @@ fn stored(from: &Column, to: &Column, value: &str) -> Option<String> {
             } else {
                 double
             };
-            // 0.10 has no exact FLOAT, but it is 0.10 again with the digits of its own column.
+            // 0.10 has no exact FLOAT, but becomes 0.10 again when it is cast to the scale of the source column.
             match from.kind {
                 ColumnKind::Float | ColumnKind::Double => stored,
                 // As text, a FLOAT has six digits.

@@ -14,20 +14,20 @@ use super::table::{Name, Table, is_date, is_integer, joined, quoted, type_name};
 
 #[derive(Clone, Debug)]
 pub struct Flow {
-    /// A value that the target would round is an error. ALTER TABLE rounds, but the way back must lose nothing.
+    /// Whether a value that the target would round is an error. ALTER TABLE rounds, but the reverse copy must not.
     pub is_exact: bool,
     /// The copy converts or computes values, so it runs in the environment's time zone as ALTER TABLE would. Otherwise it runs
     /// in UTC, in which no hour repeats.
     pub needs_local_time: bool,
     /// The target has a default, a generated column or an index whose expression is new.
     pub adds_expressions: bool,
-    /// Applications have used the target, so its extra columns keep their values when a row is copied again. Until then
-    /// they get their defaults anew, which may depend on the row.
+    /// Applications have used the target, so its extra columns keep their values when a row is copied again. If false,
+    /// they are reset to their defaults, which may depend on the row.
     pub keeps_extra: bool,
     pub environment: Environment,
-    /// For messages.
+    /// The table's name, for messages.
     pub table: String,
-    /// Together they have each row once.
+    /// The source tables. Each row is in exactly one of them.
     pub sources: Vec<Name>,
     pub targets: Vec<Name>,
     pub source_key: Key,
@@ -58,7 +58,7 @@ pub struct Lookup {
     /// One table, or one in each shard.
     pub tables: Vec<Name>,
     pub sharding: Option<Sharding>,
-    /// The indexed columns of the owner.
+    /// The columns of the owner table that the lookup vindex indexes.
     pub values: Key,
     /// The same columns under their names in the lookup table.
     pub from: Key,
@@ -93,7 +93,7 @@ impl Sharding {
 }
 
 impl Lookup {
-    /// Reads what [`Self::entry`] needs from the owner's table, which has this sharding.
+    /// The select list that [`Self::entry`] needs from the owner table, which is sharded by `sharding`.
     pub fn select(&self, sharding: &Sharding) -> String {
         let own = self.sharding.as_ref().map(Sharding::select);
         joined(
@@ -104,7 +104,7 @@ impl Lookup {
         )
     }
 
-    /// The number of the table for a row's entry, and the entry's literals. None: a value is NULL, or has no shard.
+    /// A row's lookup entry: its table's position in `tables`, and its literals. None: a value is NULL or has no shard.
     pub fn entry(
         &self,
         sharding: &Sharding,
@@ -123,7 +123,7 @@ impl Lookup {
     }
 }
 
-/// What ALTER TABLE stores in a new NOT NULL column that has no default.
+/// The value that ALTER TABLE stores in a new NOT NULL column that has no default.
 pub fn implicit_default(column: &Column) -> Option<&'static str> {
     Some(match column.kind {
         ColumnKind::Named if type_name(column) == "enum" => "1",
@@ -155,7 +155,7 @@ fn converted(from: &Column, to: &Column) -> String {
 }
 
 impl Flow {
-    /// A flow without tables. `target_name` gives the name of a source column in the target.
+    /// Creates a flow with no source or target tables yet. `target_name` maps a source column's name to the target's.
     pub fn new(
         (source, source_key): (&Table, Key),
         (target, target_key): (&Table, Key),
@@ -186,7 +186,7 @@ impl Flow {
         }
     }
 
-    /// Between two tables with this definition. Its key has no columns if the table has no usable one.
+    /// A flow between two tables that both have this definition. Its key is empty if the table has no usable key.
     pub fn unchanged(table: &Table) -> Self {
         let key = Key::candidates(table).next().unwrap_or_default();
         let generated = table.columns.iter().filter(|it| it.is_generated);
@@ -204,8 +204,8 @@ impl Flow {
         &self.extra
     }
 
-    /// Whether the copy stores dates that were none before. They are held to the environment's rules, as by ALTER TABLE.
-    /// Otherwise zero and invalid dates are allowed, so that those which a table has survive.
+    /// Whether the copy creates dates from other types or defaults. The environment's date rules then apply, as in
+    /// ALTER TABLE. Otherwise zero and invalid dates are allowed, so that existing ones can be copied.
     pub fn makes_dates(&self) -> bool {
         let fills_zero = |it: &Column| is_date(it) && needs_value(it) && !self.is_exact;
         self.copied
@@ -221,7 +221,7 @@ impl Flow {
         self.insert_with(extra, target, &format!("{source} WHERE {condition}"))
     }
 
-    /// What the copy stores in a target column.
+    /// The SQL expression whose value the copy stores in the target column `to`.
     pub fn value(&self, from: &Column, to: &Column) -> String {
         let checked = unrounded(from, to).filter(|_| self.is_exact);
         checked.unwrap_or_else(|| converted(from, to))
@@ -287,7 +287,7 @@ impl Flow {
         Some(format!("SELECT {items} FROM {target} WHERE {condition}"))
     }
 
-    /// Finds rows by their keys in the table of [`Self::create_saved`].
+    /// A condition that matches these keys in the table of [`Self::create_saved`].
     pub fn saved_among(&self, keys: &[RowKey]) -> String {
         let mut key = self.target_key.clone();
         for (at, column) in key.columns.iter_mut().enumerate() {
@@ -320,7 +320,7 @@ impl Flow {
     }
 }
 
-/// A definition for CREATE TABLE ... SELECT, which would otherwise take over a DEFAULT expression that names other columns.
+/// A column definition for CREATE TABLE ... SELECT, which would otherwise inherit a DEFAULT that names other columns.
 pub fn without_default(name: &str, column: &Column) -> Option<String> {
     column.default_expression.as_ref()?;
     let collate = if column.collation.is_empty() {

@@ -6,19 +6,19 @@ use vt_sql::base_table::NOT_A_VIEW;
 use super::flow::{Flow, without_default};
 use super::table::{Name, has_same_type, is_date, is_integer, joined, quoted, type_name};
 
-/// In the table of [`Flow::convert`]: the hash of the values that a row was converted from.
+/// The column, in the table of [`Flow::convert`], for the hash of the source values that a row was converted from.
 pub const SOURCE_HASH: &str = "`vitrail$hash`";
 
-/// An expression whose text tells all values of a column apart.
+/// An SQL expression whose text is different for every distinct value of the column.
 fn exact(column: &Column) -> String {
     let (name, kind) = (quoted(&column.name), type_name(column));
-    // Such a value may be longer than CONCAT returns.
+    // Values of these types may be longer than the maximum result of CONCAT, so they are hashed first.
     let is_long = kind.ends_with("text")
         || kind.ends_with("blob")
         || matches!(column.kind, ColumnKind::Json | ColumnKind::Geometry);
     match column.kind {
         _ if is_integer(column) => format!("{name} + 0"),
-        // In local time, an hour repeats.
+        // Local time is ambiguous: an hour repeats when daylight saving time ends.
         _ if kind == "timestamp" => format!("UNIX_TIMESTAMP({name})"),
         // As text, a FLOAT has only six digits.
         ColumnKind::Float => format!("CAST({name} AS DOUBLE)"),
@@ -27,7 +27,7 @@ fn exact(column: &Column) -> String {
     }
 }
 
-/// None: the copy may change the values, as from DECIMAL to INT.
+/// Expressions to compare a source and a target column. None: the copy may change values, as from DECIMAL to INT.
 fn comparable((from, to): &(Column, Column)) -> Option<[String; 2]> {
     if has_same_type(from, to) || is_integer(from) && is_integer(to) {
         return Some([from, to].map(exact));
@@ -44,7 +44,7 @@ fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
         let values = pairs
             .iter()
             .map(|it| format!("CAST({} AS BINARY)", it[side]));
-        // The length keeps NULL, empty strings and the borders between values apart.
+        // The length prefix distinguishes NULL from an empty string, and marks where each value ends.
         let all = joined(
             values.map(|it| format!("IFNULL(LENGTH({it}), '-'), {it}")),
             ", ",
@@ -54,20 +54,20 @@ fn hashes(pairs: &[[String; 2]]) -> [String; 2] {
 }
 
 impl Flow {
-    /// A column that is generated only in the source keeps what applications once stored in the target.
+    /// The columns to compare. A column generated only in the source is skipped if the target keeps old values.
     fn compared(&self) -> impl Iterator<Item = &(Column, Column)> {
         self.copied()
             .iter()
             .filter(|it| !(it.0.is_generated && self.keeps_extra))
     }
 
-    /// Of the columns that have the same values in the source and in the target.
+    /// Hash expressions, for source and target, over the columns whose values the copy does not change.
     pub fn row_hashes(&self) -> [String; 2] {
         let pairs = self.compared().chain(&self.generated);
         hashes(&Vec::from_iter(pairs.filter_map(comparable)))
     }
 
-    /// The same columns in the same order as in the opposite flow.
+    /// The columns whose values the copy converts. The opposite flow returns the same ones in the same order.
     fn converted_columns(&self) -> impl Iterator<Item = &(Column, Column)> {
         // MySQL adds today's date to a TIME, so that conversion cannot be repeated.
         let adds_today = |from: &Column, to: &Column| {
@@ -82,7 +82,7 @@ impl Flow {
         pairs.into_iter()
     }
 
-    /// Of the other columns, if there are any. The two are related only through [`Self::convert`].
+    /// Hash expressions over the converted columns, if any. They can be compared only through [`Self::convert`].
     pub fn converted_hashes(&self) -> Option<[String; 2]> {
         let pairs = Vec::from_iter(
             self.converted_columns()
@@ -117,7 +117,7 @@ impl Flow {
                 "CREATE TEMPORARY TABLE {scratch} ({plain}{SOURCE_HASH} BIGINT UNSIGNED) ENGINE = InnoDB \
                  SELECT {names} FROM {target} {NOT_A_VIEW} WHERE FALSE"
             ),
-            // A value that does not fit is for the copy to report.
+            // IGNORE, because the copy, not the comparison, reports a value that does not fit.
             format!(
                 "INSERT IGNORE INTO {scratch} ({names}, {SOURCE_HASH}) \
                  SELECT {values}, {hash} FROM {source} FORCE INDEX ({index}) WHERE {condition}"

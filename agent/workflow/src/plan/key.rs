@@ -18,20 +18,20 @@ pub type RowKey = String;
 pub enum Encoding {
     Signed,
     Unsigned,
-    /// By the numbers of its members.
+    /// An ENUM, whose values are written as member numbers.
     Enum,
     Year,
     Decimal {
         precision: usize,
         scale: usize,
     },
-    /// The log cuts the zeros off the end of a BINARY, so it is padded to `length`.
+    /// The binary log omits the trailing zero bytes of a BINARY, so values are padded to `length`.
     String {
         charset: String,
         length: usize,
     },
     Date,
-    /// With so many digits of fraction.
+    /// A DATETIME with this many fractional digits.
     DateTime(usize),
     Timestamp(usize),
 }
@@ -67,7 +67,7 @@ impl Encoding {
     /// The expression that reads a column for [`Self::of_result`].
     pub fn select(&self, column: &str) -> String {
         match self {
-            // Without the zeros of ZEROFILL. An ENUM becomes its number.
+            // `+ 0` removes the zeros of ZEROFILL, and turns an ENUM into its number.
             Self::Signed | Self::Unsigned | Self::Enum | Self::Year | Self::Decimal { .. } => {
                 format!("{} + 0", quoted(column))
             }
@@ -85,7 +85,7 @@ impl Encoding {
         }
     }
 
-    /// The literal of a value in a row event, for a session that is so many seconds ahead of UTC.
+    /// The SQL literal of a value in a row event, for a session that is `utc_offset` seconds ahead of UTC.
     fn of_log(&self, value: &[u8], utc_offset: i64) -> Option<String> {
         let little = || big_endian(value.iter().rev());
         Some(match self {
@@ -140,7 +140,7 @@ fn big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
-/// Each byte holds two digits.
+/// Formats fractional seconds from the binary log, where each byte holds two decimal digits.
 fn fraction(bytes: &[u8], digits: usize) -> Option<String> {
     let stored = format!(".{:01$}", big_endian(bytes), 2 * bytes.len());
     Some(stored.get(..digits + usize::from(digits > 0))?.to_owned())
@@ -170,10 +170,10 @@ fn decimal(value: &[u8], precision: usize, scale: usize) -> Option<String> {
     Some(format!("{sign}{whole:0>1}{point}{fraction}"))
 }
 
-/// Columns whose values are carried as literals.
+/// A list of key columns, whose values the engine handles as SQL literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Key {
-    /// The index that has these columns first. Empty if none is known.
+    /// The name of the index that starts with these columns. Empty if none is known.
     pub index: String,
     pub columns: Vec<KeyColumn>,
 }
@@ -263,7 +263,7 @@ impl Key {
         }
     }
 
-    /// The rows after `from`, up to and including `to`.
+    /// A condition for the rows with keys after `from`, up to and including `to`.
     pub fn is_within(&self, from: Option<&str>, to: Option<&str>) -> String {
         let from = from.map(|key| self.compared(key, ">", ">"));
         let to = to.map(|key| self.compared(key, "<", "<="));
@@ -274,7 +274,7 @@ impl Key {
         }
     }
 
-    /// Spelled out, because MySQL uses no index range for `(a, b) > (1, 2)`.
+    /// Compares the key column by column, because MySQL uses no index range for `(a, b) > (1, 2)`.
     fn compared(&self, key: &str, operator: &str, last_operator: &str) -> String {
         let names = self.columns.iter().map(|it| quoted(&it.name));
         let pairs = Vec::from_iter(names.zip(key.split(',')));
@@ -287,7 +287,7 @@ impl Key {
         condition.unwrap_or_default()
     }
 
-    /// For people: `id = 7, name = 'ann'`.
+    /// Formats a key for messages: `id = 7, name = 'ann'`.
     pub fn describe(&self, key: &str) -> String {
         let shown = |literal: &str| {
             let digits = literal.split_once(" x'")?.1.strip_suffix('\'')?;
@@ -310,7 +310,7 @@ mod tests {
     use crate::plan::table::tests::table;
 
     #[test]
-    fn values_of_the_log_become_literals() {
+    fn binary_log_values_are_converted_to_sql_literals() {
         let cases: [(&str, &[u8], &str); 12] = [
             ("mediumint", &[0xFF, 0xFF, 0xFF], "-1"),
             (
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn an_enum_is_never_compared_in_a_list_of_rows() {
+    fn a_key_with_an_enum_is_matched_with_and_or_instead_of_a_row_list() {
         let table = table(&["a int", "e enum('z','y')"], &["a e"]);
         let key = Key::candidates(&table).next().unwrap();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Where the shards and vschema of a keyspace put the rows of a table and the entries of its lookups.
+//! Computes from a keyspace's shards and vschema which shards hold a table's rows and its lookup entries.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,9 @@ pub struct Layout {
     pub keyspace: String,
     pub vschema: CompiledKeyspace,
     pub ranges: Vec<KeyRange>,
-    /// Where the tables of each shard are now.
+    /// The schema that currently holds the tables of each shard.
     pub schemas: Vec<String>,
-    /// An unsuitable vindex is refused only in the new layout, because replacing one is a reason to shard again.
+    /// Whether this is the new layout. Only then is an unsuitable vindex refused: resharding may replace it.
     pub is_new: bool,
     pub extent: Extent,
 }
@@ -30,21 +30,21 @@ pub struct Layout {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
     Keyspace,
-    /// These are only some of the keyspace's shards, and no row gets another keyspace id. So lookup tables and sequences
-    /// are copied like any other table.
+    /// The layout covers only some of the keyspace's shards, and no row's keyspace id changes. So lookup tables and
+    /// sequences are copied like any other table.
     SomeShards,
 }
 
 #[derive(Clone)]
 pub struct Placement {
-    /// The table in each shard that gets rows of it.
+    /// The table's name in each shard that gets some of its rows.
     pub tables: Vec<Name>,
-    /// None: each of them has every row.
+    /// Chooses a row's shard. None: every table in `tables` has every row.
     pub sharding: Option<Sharding>,
     pub lookups: Vec<Lookup>,
 }
 
-/// The vschema, in which the tables that it does not name are pinned to the first shard, where routers expect them.
+/// Compiles a vschema. Tables that it does not name are pinned to the first shard, where routers expect them.
 pub fn compile(document: &str, tables: &[String]) -> Result<CompiledKeyspace, String> {
     let document = match document {
         "" => r#"{"sharded": true}"#,
@@ -103,7 +103,7 @@ impl Layout {
         entry.unwrap_or(CompiledTable::unlisted())
     }
 
-    /// The table in each shard that gets rows of it.
+    /// The table's name in each shard that gets some of its rows.
     fn homes(&self, table: &str) -> Vec<Name> {
         let pinned = self.entry(table).pinned.as_ref();
         let shards = self.ranges.iter().zip(&self.schemas);
@@ -180,7 +180,7 @@ impl Layout {
                 "the table of {subject} must be sharded or pinned; remove its `type`"
             ));
         }
-        // The lookup table's own vindex, over the owner's columns that have the same values.
+        // The lookup table's own vindex, applied to the corresponding columns of the owner table.
         let sharding = self.entry(lookup.table_name()).primary().map(|primary| {
             let columns = primary.columns.iter().map(|name| {
                 let at = lookup
@@ -213,7 +213,7 @@ impl Layout {
         })
     }
 
-    /// Fails with what is wrong with the table's entry.
+    /// Finds the shards for a table's rows. Fails with a message if the table's vschema entry is unsuitable.
     pub fn placement(&self, table: &Table) -> Result<Placement, String> {
         let (name, entry) = (&table.name, self.entry(&table.name));
         if self.is_whole()
@@ -255,8 +255,8 @@ impl Layout {
     }
 }
 
-/// What follows the name in the CREATE TABLE of a lookup table. With other types than its owner's, it could treat
-/// different values as equal.
+/// The CREATE TABLE text of a lookup table, after its name. It uses the owner table's column types, because other types
+/// could treat different values as equal.
 pub fn lookup_definition(lookup: &Lookup, owner: &Table) -> String {
     let columns = lookup.from.columns.iter().map(|it| {
         let like = &owner.columns[it.position];

@@ -1,5 +1,4 @@
-//! What a statement in the binary log does. MySQL logs it as the client wrote it, with its comments and in its
-//! character set.
+//! Classifies binary log statements. MySQL logs them as the client wrote them, with its comments and character set.
 
 use std::borrow::Cow;
 
@@ -18,7 +17,7 @@ const OPTIONS: LexOptions = LexOptions {
 
 #[derive(Debug)]
 pub struct Logged<'a> {
-    /// As in the log.
+    /// The statement's original bytes from the binary log.
     pub text: &'a [u8],
     decoded: Cow<'a, str>,
 }
@@ -34,7 +33,7 @@ impl<'a> Logged<'a> {
         classify(self.decoded.as_bytes(), &OPTIONS).kind
     }
 
-    /// Whether it changes no row and no definition.
+    /// Whether the statement changes no row and no table definition.
     pub fn is_harmless(&self) -> bool {
         let sql = self.decoded.as_bytes();
         let items = Vec::from_iter(Cursor::new(sql, 0, &OPTIONS).take(3));
@@ -43,7 +42,7 @@ impl<'a> Logged<'a> {
             || words.is(0, "CREATE") && words.is_any(1, "DATABASE SCHEMA") && words.is(2, "IF")
     }
 
-    /// The tables that it may change as DDL, each with its schema if one is named. Compare them by `NameCase::may_mean`.
+    /// The tables that this DDL may change, each with its schema if one is named. Compare them by `NameCase::may_mean`.
     pub fn changed_tables(&self) -> Vec<(Option<String>, String)> {
         // The server writes some statements itself, in UTF-8. A prepared one may have been read under another sql_mode.
         let texts = [Some(&*self.decoded), str::from_utf8(self.text).ok()];
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_found_however_the_client_wrote() {
+    fn changed_tables_are_found_with_any_charset_quoting_or_version_comment() {
         let latin1 = [&[0; 30][..], &[12, 0, 6, 3], b"std", &[4, 8, 0, 8, 0, 8, 0]].concat();
         let texts: [&[u8]; 4] = [
             b"TRUNCATE\xA0gr\xF6\xDFe",
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_do_not_decide_what_is_harmless() {
+    fn comments_are_ignored_when_a_statement_is_classified_as_harmless() {
         for (sql, is_harmless) in [
             ("/* job=nightly */ ANALYZE TABLE t", true),
             ("-- weekly\noptimize\ntable t", true),

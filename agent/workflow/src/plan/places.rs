@@ -10,9 +10,9 @@ use super::table::{Name, joined};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places {
     pub id: u64,
-    /// Where applications use the old tables.
+    /// The schemas in which applications use the old tables.
     pub old_homes: Vec<String>,
-    /// Where they use the new ones. The same schemas for a schema change.
+    /// The schemas in which applications use the new tables. For a schema change, the same as `old_homes`.
     pub new_homes: Vec<String>,
 }
 
@@ -20,8 +20,8 @@ pub struct Places {
 pub enum Side {
     /// The old tables are in use, and the new ones are parked.
     Old,
-    /// The old tables are in use. The shards have never been, so they can be in place already, and the first switch has
-    /// fewer tables to rename.
+    /// The old tables are in use, and the new shards never have been. So the new tables can be in their final schemas
+    /// already, and the first switch has fewer tables to rename.
     OldBesideShards,
     New,
 }
@@ -75,7 +75,7 @@ impl Places {
         }
     }
 
-    /// The statement that parks the tables in use and puts the others in place. Each schema has its own list of tables.
+    /// The RENAME TABLE that swaps the tables in use with the parked ones. Each schema has its own list of tables.
     pub fn switch(
         &self,
         side: Side,
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_switch_frees_a_name_before_it_takes_it() {
+    fn a_switch_renames_the_table_in_use_before_it_renames_the_replacement() {
         let places = |new_homes: &[&str]| Places {
             id: 1,
             old_homes: vec!["s".to_owned()],

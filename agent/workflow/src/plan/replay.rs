@@ -1,7 +1,7 @@
-//! Turns another server's binary log into the row events that keep some schemas current.
+//! Turns another server's binary log into the row events that keep copies of some schemas up to date.
 //!
-//! MySQL applies them itself, as on a replica: no value is decoded, no trigger fires, and a row that is missing or is
-//! there already is an error.
+//! MySQL applies them itself, as on a replica: no value is decoded, no trigger fires, and a missing or duplicate row is
+//! an error.
 
 use std::collections::BTreeMap;
 
@@ -23,23 +23,23 @@ use vt_wire::binlog::{
 use super::logged::Logged;
 use crate::error::{Error, Result};
 
-/// A longer transaction is applied while it is read.
+/// A transaction larger than this is not buffered whole, but applied while it is read.
 const HELD_BYTES_MAX: usize = 4 << 20;
-/// Of all XA transactions that are prepared at one time.
+/// The size limit for the buffered events of all XA transactions that are prepared at one time.
 const PREPARED_BYTES_MAX: usize = 512 << 20;
 
 /// A table map and one event of rows.
 type Change = [Vec<u8>; 2];
 
-/// What the reader of the log has to do besides applying changes.
+/// An action that the reader of the binary log must take besides applying changes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Duty {
     None,
-    /// Tell the server this format description.
+    /// Send this format description event to the target server.
     Describe,
     /// Make sure that the source has committed this transaction.
     Confirm(GtidSet),
-    /// Run this XA COMMIT or XA ROLLBACK, if a clone has brought that transaction along.
+    /// Run this XA COMMIT or XA ROLLBACK, if the target got that prepared transaction from a clone.
     EndXa(String),
 }
 
@@ -50,32 +50,32 @@ struct Transaction {
     tables: ChosenTables,
     changes: Vec<Change>,
     bytes: usize,
-    /// The number of changes before each.
+    /// For each savepoint name, the number of changes made before it.
     savepoints: BTreeMap<Vec<u8>, usize>,
     is_applied_in_part: bool,
 }
 
-/// A schema that is kept current.
+/// A source schema and its copy, which the replay keeps up to date.
 #[derive(Debug)]
 pub struct Copied {
     pub source: String,
     pub schema: String,
-    /// The transactions that it had from the start.
+    /// The transactions that the copy already contained when it was made.
     pub has: GtidSet,
 }
 
 #[derive(Debug)]
 pub struct Replay {
-    /// By their names at the source.
+    /// The copied schemas, by their names on the source server.
     schemas: BTreeMap<Vec<u8>, Copied>,
-    /// None: all.
+    /// The tables to replay. None: all tables.
     tables: Option<Vec<String>>,
     case: NameCase,
     reader: StreamReader,
-    /// Every whole transaction that was read.
+    /// The GTIDs of all transactions that have been read completely.
     pub seen: GtidSet,
     open: Transaction,
-    /// Only those that have changed these schemas.
+    /// The prepared XA transactions that have changed the copied schemas.
     prepared: BTreeMap<Vec<u8>, Transaction>,
     ready: Vec<Change>,
     pub ready_bytes: usize,
@@ -109,7 +109,7 @@ impl Replay {
         self.reader.is_inside()
     }
 
-    /// From where to read again once all changes are applied. It leaves out what is prepared, so that it comes again.
+    /// Where to resume once all changes are applied. It omits prepared transactions, so they are read again.
     pub fn position(&self) -> GtidSet {
         let prepared = self.prepared.values();
         prepared.fold(self.seen.clone(), |all, it| all.subtract(&it.gtid))
@@ -130,7 +130,7 @@ impl Replay {
         self.ready.drain(..).map(events).collect()
     }
 
-    /// All ready changes must have been taken before a format description.
+    /// Processes one event. Before a format description event, the caller must have taken all ready changes.
     pub fn take(&mut self, event: &[u8]) -> Result<Duty> {
         let duty = match self.reader.take(event)? {
             Event::Format => return Ok(Duty::Describe),
@@ -165,7 +165,7 @@ impl Replay {
         Ok(duty)
     }
 
-    /// The schema's copy, if it lacks the open transaction.
+    /// Returns the schema's copy, unless that already contains the transaction being read.
     fn lacking(&self, schema: &[u8]) -> Option<&Copied> {
         self.schemas
             .get(schema)
@@ -177,7 +177,7 @@ impl Replay {
         self.tables.is_none() || chosen.any(|it| it.as_bytes() == table)
     }
 
-    /// Whether a statement in a copied schema may change what is copied.
+    /// Whether a statement in a copied schema may change one of the copied tables.
     fn may_change(&self, statement: &Logged<'_>) -> bool {
         let text = statement.text;
         let counters = format!(".`{COUNTER_TABLE}` {COUNTER_COLUMNS}");
@@ -253,7 +253,7 @@ impl Replay {
                 .savepoints
                 .insert(name.to_ascii_lowercase(), self.open.changes.len());
         } else if let Some(rest) = text.strip_prefix(b"ROLLBACK") {
-            // MySQL logs it only if the transaction has also changed something that cannot be rolled back.
+            // MySQL logs ROLLBACK TO only if the transaction has also changed something that cannot be rolled back.
             let name = rest
                 .strip_prefix(b" TO ")
                 .unwrap_or_default()
@@ -318,7 +318,7 @@ mod tests {
         event
     }
 
-    /// Takes a transaction. `SCHEMA.TABLE=N` is a row with the value N, and any other step is a statement in `old`.
+    /// Replays one transaction. `SCHEMA.TABLE=N` is a row with the value N, and any other step is a statement in `old`.
     fn play(replay: &mut Replay, number: u64, steps: &[&str]) -> Result<()> {
         let events =
             steps.iter().flat_map(
@@ -354,7 +354,7 @@ mod tests {
             .collect()
     }
 
-    /// Table `t` goes from `old` to `new`, and its copy has transactions 1 and 2.
+    /// A replay of table `t` from schema `old` to `new`. The copy already has transactions 1 and 2.
     fn replay() -> Replay {
         let copy = Copied {
             source: "old".to_owned(),

@@ -1,11 +1,11 @@
-//! What a new session of the engine does first. It follows from the order and from what the server has, so the engine
-//! can be killed between any two statements.
+//! Decides the first step of a new engine session. It depends only on the coordinator's order and the server's state,
+//! so the engine can be killed between any two statements.
 
 use vt_proto::workflow::{Phase, Workflow};
 
 use super::places::Side;
 
-/// What the engine's state table says.
+/// The flags stored in the engine's state table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Noted {
     pub is_prepared: bool,
@@ -15,7 +15,7 @@ pub struct Noted {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// The last session ended between the switch and its note.
+    /// The last session ended after the switch, but before recording it in the state table.
     NoteSwitch,
     Clean,
     Prepare,
@@ -23,7 +23,7 @@ pub enum Start {
     WaitForOrder,
 }
 
-/// Whether the new tables are in use, and what to do. The tables say so, unless some of them have been dropped already.
+/// Whether the new tables are in use, and the first step. The tables' location decides, unless cleanup has begun.
 pub fn resume(workflow: &Workflow, noted: Option<Noted>, side: Side) -> (bool, Start) {
     let is_ending = workflow.phase == Phase::Cleaning;
     let switched = match noted {
@@ -33,7 +33,7 @@ pub fn resume(workflow: &Workflow, noted: Option<Noted>, side: Side) -> (bool, S
     };
     let start = match noted {
         Some(noted) if noted.switched != switched => Start::NoteSwitch,
-        // The operator has decided about the other side, so nothing is dropped.
+        // The operator ordered the cleanup when the other tables were in use, so nothing is dropped.
         _ if is_ending && workflow.switched != switched => Start::WaitForOrder,
         _ if is_ending => Start::Clean,
         _ if workflow.error.is_some() => Start::WaitForOrder,

@@ -20,7 +20,7 @@ fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, Strin
         return Err(Key::missing(&table.name));
     }
     if from.sharding.is_none() {
-        // All copies of a reference table are equal.
+        // All copies of a reference table are equal, so one is enough as the source.
         from.tables.truncate(1);
     }
     (flow.sources, flow.targets) = (from.tables, to.tables);
@@ -29,8 +29,8 @@ fn flow(table: &Table, mut from: Placement, to: Placement) -> Result<Flow, Strin
 }
 
 impl Layouts {
-    /// The flows to the new layout and back. Routers keep the lookup tables of the layout in use current. Fails with what
-    /// is wrong with the table's entries.
+    /// The flows to the new layout and back. Routers maintain the lookup tables of the layout in use. Fails with a
+    /// message if the table's vschema entries are unsuitable.
     pub fn flows(&self, table: &Table) -> Result<[Flow; 2], String> {
         let name = &table.name;
         let (before, entry) = (self.old.entry(name), self.new.entry(name));
@@ -66,7 +66,7 @@ impl Layouts {
             .map(|it| UniqueKey {
                 name: it.name.clone(),
                 columns: it.columns.clone(),
-                // Leaves out the advice for empty tables.
+                // `false` omits advice that applies only to empty tables.
                 is_plain: false,
             });
         let keys = Keys {
@@ -91,7 +91,7 @@ mod tests {
         table::{Name, joined, tests::table},
     };
 
-    /// Each letter is the schema of a shard.
+    /// Builds a layout. Each letter of `schemas` is the schema name of one shard.
     fn layout(entry: &str, schemas: &str, is_new: bool) -> Result<Layout, String> {
         let document = format!(
             r#"{{"sharded": true, "tables": {{{entry}}}, "vindexes": {{"hash": {{"type": "hash"}}, "xxhash": {{"type": "xxhash"}},
@@ -128,7 +128,7 @@ mod tests {
         format!(r#""t": {{"column_vindexes": [{}]}}"#, joined(each, ","))
     }
 
-    /// The schemas of sources and targets, and a `+` for each lookup.
+    /// Formats a flow as its source schemas, `>`, its target schemas, and a `+` for each lookup.
     fn shown(flow: &Flow) -> String {
         let schemas = |names: &[Name]| joined(names.iter().map(|it| &it.schema), "");
         let lookups = "+".repeat(flow.lookups.len());
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_table_goes_to_its_shards_and_comes_back_once() {
+    fn each_kind_of_table_is_copied_to_its_shards_and_each_row_is_copied_back_once() {
         for (entry, there, back) in [
             ("", "s>a", "a>s"),
             (r#""t": {"pinned": "c0"}"#, "s>b", "b>s"),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_keeps_the_old_keys_and_lookups() {
+    fn the_reverse_flow_uses_the_old_sharding_keys_and_lookups() {
         let with_lookup = by(&[("id", "hash"), ("mail", "mail")]);
         for (old, new, there, back) in [
             (&with_lookup[..], "", "xyz>a", "a>xyz+"),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_would_hide_rows_are_refused() {
+    fn vschema_entries_that_would_make_queries_miss_rows_are_refused() {
         for (entry, words) in [
             (by(&[("mail", "xxhash")]), "ignores case"),
             (by(&[("gone", "hash")]), "gone"),

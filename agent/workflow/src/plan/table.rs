@@ -1,4 +1,4 @@
-//! A table's definition, as far as a copy depends on it.
+//! The parts of a table's definition that a copy depends on.
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// A text as a literal that `information_schema` compares with its indexes.
+/// Formats a string literal so that a query on `information_schema` can use its indexes.
 pub fn literal(text: &str) -> String {
     vt_sql::value::string("utf8mb4", text.as_bytes())
 }
 
-/// For `IN (...)`.
+/// Formats names as a list of literals for `IN (...)`.
 pub fn list(names: &[String]) -> String {
     joined(names.iter().map(|it| literal(it)), ", ")
 }
@@ -31,7 +31,7 @@ pub struct Name {
 }
 
 impl Name {
-    /// Equal for all spellings that mean this table on the server.
+    /// A normalized name, which is equal for all spellings that the server treats as this table.
     pub fn key(&self, case: NameCase) -> Self {
         Self {
             schema: case.key(&self.schema),
@@ -57,18 +57,18 @@ impl fmt::Display for Name {
 pub struct Index {
     pub name: String,
     pub is_unique: bool,
-    /// In lower case. A prefix or an expression is an empty name.
+    /// The column names in lower case. A column prefix or an expression has an empty name.
     pub columns: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     pub name: String,
-    /// In the order of the binary log. `default` only says whether a column has one.
+    /// The columns, ordered as in the binary log. Their `default` only says whether there is a default.
     pub columns: Vec<Column>,
     /// Only visible B-trees, the primary key first.
     pub indexes: Vec<Index>,
-    /// Of generated columns and functional indexes, as the server shows them.
+    /// The expressions of generated columns and functional indexes, as the server shows them.
     pub expressions: Vec<String>,
 }
 
@@ -104,7 +104,7 @@ impl Table {
     }
 }
 
-/// `varchar` of `varchar(20)`.
+/// The column's type without its arguments: `varchar` for `varchar(20)`.
 pub fn type_name(column: &Column) -> &str {
     column
         .definition
@@ -113,7 +113,7 @@ pub fn type_name(column: &Column) -> &str {
         .unwrap_or_default()
 }
 
-/// `binary` for a column without a character set.
+/// The column's character set, or `binary` if it has none.
 pub fn charset(column: &Column) -> &str {
     match column.collation.split('_').next() {
         None | Some("") => "binary",
@@ -137,7 +137,7 @@ pub fn is_date(column: &Column) -> bool {
 pub mod tests {
     use super::*;
 
-    /// Columns as `name type`, then perhaps a collation and `null`. Indexes as their columns; the first is the primary key.
+    /// A test table. A column is `name type [collation] [null]`. An index lists columns; the first is primary.
     pub fn table(columns: &[&str], unique: &[&str]) -> Table {
         let column = |text: &&str| {
             let words: Vec<&str> = text.split(' ').collect();

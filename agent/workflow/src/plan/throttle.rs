@@ -4,34 +4,34 @@ use std::time::Duration;
 
 use vt_proto::workflow::Pace;
 
-/// Replicas are to stay less than a second behind, and routing reports their lag in steps.
+/// The copy pauses at this lag. The goal is under one second, and routing reports the lag only in steps.
 const REPLICA_LAG_MS_MAX: u64 = 500;
-/// How much slower than without the copy a statement may be on average, in percent.
+/// The limit for the mean statement time during the copy, in percent of the time without the copy.
 const SLOWDOWN_MAX: u128 = 120;
-/// The share of time that the copy keeps however slow applications are, in percent: otherwise it might never end.
+/// The minimum percentage of time that the copy runs, however slow applications are. Otherwise it might never end.
 const SHARE_MIN: u32 = 10;
-/// Fewer statements in one window say nothing about their speed.
+/// A window with fewer statements than this gives no usable mean statement time.
 const STATEMENTS_MIN: u64 = 20;
 const WORK_WINDOW: Duration = Duration::from_secs(1);
-/// The copy rests so long after so many windows, to measure applications without it.
+/// The copy pauses this long every `WINDOWS_PER_REST` windows, to measure applications without it.
 const REST_WINDOW: Duration = Duration::from_millis(300);
 const WINDOWS_PER_REST: u32 = 5;
 
-/// The statements of applications since the server started.
+/// The count and total duration of application statements since the server started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     pub statements: u64,
     pub micros: u64,
 }
 
-/// Times count from the start of the session.
+/// The throttle's state. All times are measured from the start of the engine's session.
 #[derive(Debug)]
 pub struct Throttle {
     share: u32,
     window: (Duration, Load),
     is_resting: bool,
     windows: u32,
-    /// Of a statement while the copy rests, in nanoseconds.
+    /// The mean duration of a statement while the copy is paused, in nanoseconds.
     baseline: Option<u128>,
     next_chunk: Duration,
 }
@@ -57,7 +57,7 @@ impl Throttle {
             }
     }
 
-    /// Ends a window.
+    /// Ends the current measurement window, and updates the baseline or the copy's share of time.
     pub fn observe(&mut self, now: Duration, load: Load) {
         let (_, before) = std::mem::replace(&mut self.window, (now, load));
         let count = load.statements.saturating_sub(before.statements);
@@ -81,7 +81,7 @@ impl Throttle {
         self.next_chunk = now + took * (100 - self.share) / self.share;
     }
 
-    /// Whether the next chunk may begin, and what slows the copy down.
+    /// Whether the next chunk may begin, and the reason if the copy is being slowed down.
     pub fn permit(&self, now: Duration, pace: Pace, replica_lag_ms: u64) -> (bool, Option<String>) {
         match pace {
             Pace::Paused => (false, Some("an operator has paused the copy".to_owned())),
@@ -119,7 +119,7 @@ pub fn chunk_rows_min(table_rows: u64, table_bytes: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The share after windows in which a statement takes 100 µs at rest, and this long otherwise.
+    /// The copy's time share after windows in which a statement takes `micros`, or 100 µs while the copy is paused.
     fn share_after(throttle: &mut Throttle, micros: u64, statements: u64, windows: u32) -> u32 {
         for _ in 0..windows {
             let (since, mut load) = throttle.window;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_yields_to_applications_and_recovers() {
+    fn the_copy_slows_down_when_applications_are_slow_and_speeds_up_again() {
         let mut throttle = Throttle::new(Load::default());
         assert_eq!(share_after(&mut throttle, 9_000, 5, 20), 100);
         assert_eq!(share_after(&mut throttle, 115, 500, 20), 100);

@@ -1,5 +1,5 @@
-//! How far the last switch has been verified, and what follows from that. The tables that a switch leaves behind are
-//! kept until a comparison that does not depend on the binary log has found them equal to those in use.
+//! Tracks the verification of the last switch, and decides the next step. The tables that a switch replaces are kept
+//! until a comparison that does not depend on the binary log has found them equal to those in use.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -10,14 +10,14 @@ use vt_proto::{
 
 use super::{flow::Flow, key::RowKey};
 
-/// The names of rows must leave room in a record for the rest of the message.
+/// Limits the list of differing rows, so that the rest of the message still fits into a record.
 const NAMES_LENGTH_MAX: usize = 600;
 
-/// The result for one switch, as it is stored on the primary. One for the previous switch is stored before each switch,
-/// so a switch without any was made by a release that did not verify.
+/// The verification result of one switch, as stored on the primary. Before each switch, a verdict for the previous one
+/// is stored, so a switch without any verdict was made by a release that did not verify.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// Its GTID, or for a move its number.
+    /// The switch's GTID or, for a move, the switch's number.
     pub switch: String,
     pub outcome: Verification,
     pub differences: String,
@@ -26,7 +26,7 @@ pub struct Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty {
     None,
-    /// Nothing is copied meanwhile, so that the old rows stay as they were at the switch.
+    /// Compare the tables in the snapshot. Nothing is copied meanwhile, so the old rows stay as at the switch.
     ReadSnapshot,
     CloseSnapshot,
     /// The snapshot is lost. The old tables must be brought up to date, and compared as they are then.
@@ -79,11 +79,11 @@ pub fn status(
     }
 }
 
-/// `switched` is the side in use on this server. The record may not have followed it yet.
+/// The next verification step. `switched` is the side in use on this server; the workflow's record may lag behind.
 pub fn duty(status: Verification, workflow: &Workflow, switched: bool) -> Duty {
     let is_recorded = workflow.switched == switched;
     let is_waived = workflow.force && workflow.phase == Phase::Cleaning;
-    // A way back is urgent, and its own verification compares all rows again.
+    // A switch back is urgent, and its own verification compares all rows again.
     let switches_again = is_recorded && workflow.switch_wanted && workflow.phase != Phase::Cleaning;
     match status {
         Verification::Running if is_waived || switches_again => Duty::CloseSnapshot,
@@ -131,7 +131,7 @@ impl Differences {
         }
     }
 
-    /// `kept_in` says where the operator finds the old rows.
+    /// Builds the verdict. `kept_in` tells the operator where the old rows are.
     pub fn verdict(&self, switch: &impl ToString, kept_in: &str) -> Verdict {
         if self.names.is_empty() {
             return Verdict::new(switch, Verification::Passed);
@@ -158,7 +158,7 @@ mod tests {
     use crate::plan::table::tests::table;
 
     #[test]
-    fn a_verdict_counts_only_for_its_own_switch() {
+    fn a_stored_verdict_applies_only_to_the_switch_that_it_was_made_for() {
         let stored = Verdict::new(&1, Verification::Passed);
         assert_eq!(status(Some(&stored), &1, false), Verification::Passed);
         assert_eq!(status(Some(&stored), &2, true), Verification::Running);

@@ -1,4 +1,4 @@
-//! The sessions on a primary and its replica, and the way to make both show the same state of some rows.
+//! Sessions on a primary and its replica, and the locking that lets both be read with the same state of some rows.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 const LAG_SECONDS_MAX: u64 = 60;
-/// How long writers may have to wait for the replica.
+/// The longest that a lock may block writers while the replica catches up.
 pub const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
 const SETTINGS: &str = "NAMES utf8mb4, character_set_results = binary, lock_wait_timeout = 1, innodb_lock_wait_timeout = 1, \
     sql_big_selects = 1, completion_type = 0, max_sort_length = 65536";
@@ -21,7 +21,7 @@ const QUERY_TIMEOUT: u16 = 3024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// An operator is waiting.
+    /// Runs without pauses, because an operator is waiting.
     Fast,
     /// Works a tenth of the time, and gives up a long scan, which DDL would have to wait for.
     Slow,
@@ -61,7 +61,7 @@ impl<'a> Pair<'a> {
         })
     }
 
-    /// The primary's answer and the replica's.
+    /// Runs a query on both servers, and returns the primary's rows and the replica's.
     pub async fn both(&mut self, sql: &str) -> Result<[Vec<Row>; 2]> {
         let began = Instant::now();
         // Both answers are read even if one is an error, so that the sessions stay usable.
@@ -94,7 +94,7 @@ impl<'a> Pair<'a> {
         Ok(false)
     }
 
-    /// Waits until the replica has what the primary has now, and returns how long that took.
+    /// Waits until the replica has applied the primary's current transactions, and returns how long that took.
     pub async fn catch_up(&mut self) -> Result<Duration> {
         let began = Instant::now();
         match self.wait_for_replica(LAG_SECONDS_MAX).await? {
@@ -105,11 +105,11 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Takes a lock with this statement, and lets the replica catch up. None: one of the two took too long.
+    /// Takes a lock on the primary with this statement, and waits for the replica to catch up. None: either timed out.
     ///
-    /// What is read meanwhile counts only if [`Self::release`] succeeds.
+    /// Rows read under the lock are valid only if [`Self::release`] succeeds.
     pub async fn hold(&mut self, lock: &str) -> Result<Option<Hold>> {
-        // If this host hangs, the primary ends the session.
+        // With a short `wait_timeout`, the primary ends the session, and its lock, if this host hangs.
         let mut session = open(self.primary_server, "wait_timeout = 3").await?;
         session.run("BEGIN").await?;
         match session.run(lock).await {
@@ -122,7 +122,7 @@ impl<'a> Pair<'a> {
             .then_some(Hold(session)))
     }
 
-    /// Whether the lock has lasted until now. Fails if the replica has another source, whose writes the lock did not stop.
+    /// Unlocks; false if the lock was lost. Fails if the replica has another source, which the lock did not stop.
     pub async fn release(&mut self, mut hold: Hold) -> Result<bool> {
         let Ok(uuid) = hold.0.column("SELECT @@server_uuid").await else {
             return Ok(false);

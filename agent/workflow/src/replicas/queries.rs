@@ -1,4 +1,4 @@
-//! The queries that compare one table on two servers, and what their answers mean. Nothing here does I/O.
+//! Builds the queries that compare one table on two servers, and interprets their results. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,24 +14,24 @@ use crate::{
     },
 };
 
-/// How many rows of a table are named.
+/// The maximum number of differing rows that are reported for one table.
 pub const NAMED_MAX: usize = 10;
-/// Well above the size of a range, which may have many more rows on the replica.
+/// The row limit of a query. It is well above a range's size, because the replica may have many more rows there.
 const ROWS_MAX: usize = 50_000;
 /// The rows of a table without a usable key are grouped by their hashes.
 const BUCKETS: u32 = 16_384;
 const DESCRIPTION_LENGTH_MAX: usize = 300;
 
 pub struct Queries {
-    /// None: the table cannot be read in ranges.
+    /// The key by which the table is read in ranges. None: it has no usable one.
     pub key: Option<Key>,
     source: String,
     hash: String,
-    /// The columns that name a row if there is no usable key.
+    /// The columns that identify a row in messages if there is no usable key.
     label: Vec<Column>,
 }
 
-/// An expression whose bytes tell the values of a column apart.
+/// An SQL expression whose bytes are different for every distinct value of the column.
 fn bytes(column: &Column) -> String {
     let name = quoted(&column.name);
     match type_name(column) {
@@ -90,7 +90,7 @@ impl Queries {
         }
     }
 
-    /// The key that ends a range of so many rows.
+    /// The query for the last key of the range of `rows` rows after `from`.
     pub fn range_end(&self, key: &Key, from: Option<&str>, rows: u64) -> String {
         let (items, condition) = (key.select(), key.is_within(from, None));
         format!(
@@ -101,7 +101,7 @@ impl Queries {
         )
     }
 
-    /// A sum, because two equal rows would cancel each other in an XOR.
+    /// The query for the row count and the sum of row hashes. With XOR, two equal rows would cancel out.
     pub fn total(&self, condition: &str) -> String {
         format!(
             "SELECT COUNT(*), SUM({}) FROM {} WHERE {condition}",
@@ -109,7 +109,7 @@ impl Queries {
         )
     }
 
-    /// A digest for each key, or for each bucket.
+    /// The query for a hash of each row by its key or, without a key, of each bucket.
     pub fn digests(&self, condition: &str) -> String {
         let Self { source, hash, .. } = self;
         match &self.key {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_missing_and_extra_rows_are_suspects() {
+    fn changed_missing_and_extra_rows_are_found_as_differing_keys() {
         let answers = [
             rows(&[["1", "a"], ["2", "b"], ["3", "c"]]),
             rows(&[["4", "d"], ["2", "x"], ["1", "a"]]),
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_rows_of_a_table_without_a_key_are_counted() {
+    fn duplicate_rows_in_a_table_without_a_key_are_compared_by_their_count() {
         let answers = [
             rows(&[["a", "1"], ["b", "2"], ["c", "3"]]),
             rows(&[["a", "1"], ["a", "1"], ["x", "2"], ["c", "3"]]),

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const FIRST_ROWS: u64 = 100;
-/// How long suspects may stay without any of them being decided.
+/// The timeout for rows that appear to differ, if none of them is proven equal or different.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -32,7 +32,7 @@ pub struct Comparison<'a, 'b> {
     pub pair: &'a mut Pair<'b>,
     pub name: &'a Name,
     pub state: &'a watch::Sender<RowCheck>,
-    /// Only proven differences.
+    /// The differences that have been proven so far.
     pub found: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ impl Comparison<'_, '_> {
         // An error may have left a snapshot open.
         self.pair.both("ROLLBACK").await?;
         let table = match self.pair.primary.table(self.name).await {
-            // It has been dropped.
+            // The table has been dropped.
             Err(Error::TableChanged(_)) => return Ok(()),
             other => other?,
         };
@@ -101,7 +101,7 @@ impl Comparison<'_, '_> {
         )
     }
 
-    /// Only InnoDB locks rows.
+    /// Whether the table can be compared in key ranges. That needs row locks, which only InnoDB has.
     async fn has_ranges(&mut self, key: &Key) -> Result<bool> {
         Ok(self.pair.primary.has_ranges(self.name, key).await? && self.is_innodb().await?)
     }
@@ -114,13 +114,13 @@ impl Comparison<'_, '_> {
             .all(|it| text(it.first()) == "InnoDB"))
     }
 
-    /// Keeps DDL away until the transaction ends.
+    /// A query that takes the table's metadata lock, which blocks DDL until the transaction ends.
     fn touch(&self) -> String {
         format!("SELECT 1 FROM {} {NOT_A_VIEW} LIMIT 1", self.name)
     }
 
     async fn compare_columns(&mut self) -> Result<()> {
-        // Releases of MySQL spell the rest of a definition differently.
+        // Only names and data types are compared, because MySQL releases spell the rest of a definition differently.
         let sql = self.about("column_name, data_type", "columns") + " ORDER BY ordinal_position";
         let (began, mut hold) = (Instant::now(), None);
         loop {
@@ -145,7 +145,7 @@ impl Comparison<'_, '_> {
         }
     }
 
-    /// Returns the time of one read.
+    /// Compares one range of keys, and returns how long one read of it took.
     async fn compare_range(&mut self, queries: &Queries, condition: &str) -> Result<Duration> {
         self.pair.rest().await;
         let began = Instant::now();
@@ -159,7 +159,7 @@ impl Comparison<'_, '_> {
         Ok(took)
     }
 
-    /// Reads again as long as that clears suspects, and takes locks only for the rest.
+    /// Rereads the rows that appear to differ as long as some turn out equal, and locks only the remaining ones.
     async fn narrow(&mut self, queries: &Queries, sql: &str) -> Result<()> {
         let mut suspects = queries.differing(&self.pair.both(sql).await?);
         let mut stalled = None;
@@ -183,7 +183,7 @@ impl Comparison<'_, '_> {
         Ok(())
     }
 
-    /// Removes the suspects that it has proven equal or different.
+    /// Checks suspected rows under a lock, and removes from `suspects` those proven equal or different.
     async fn decide(&mut self, queries: &Queries, suspects: &mut BTreeSet<String>) -> Result<()> {
         let at_once = if queries.key.is_some() {
             NAMED_MAX - self.found.len()
@@ -191,7 +191,7 @@ impl Comparison<'_, '_> {
             1
         };
         for suspect in Vec::from_iter(suspects.iter().take(at_once).cloned()) {
-            // Writers would probably wait in vain.
+            // The replica is too slow: a lock would block writers and then probably time out.
             if self.pair.catch_up().await? > HOLD_TIME_MAX / 2 {
                 break;
             }
@@ -206,7 +206,7 @@ impl Comparison<'_, '_> {
         Ok(())
     }
 
-    /// If the primary lacks the row, the lock covers the gap where it would be.
+    /// Compares one row under a lock. If the primary lacks the row, the lock covers the gap where it would be.
     async fn decide_row(&mut self, queries: &Queries, key: &Key, row: &str) -> Result<bool> {
         let sql = queries.digests(&key.is_among(&[row.to_owned()]));
         let Some(hold) = self.pair.hold(&format!("{sql} FOR SHARE")).await? else {

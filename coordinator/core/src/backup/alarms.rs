@@ -7,20 +7,20 @@ use vt_proto::{
 
 use super::BackupContext;
 
-/// A scheduled backup may take so long, with its proof.
+/// A scheduled backup, including its test restore, counts as late after this time.
 const LATE_MS: u64 = 2 * HOUR_MS;
-/// One that is under way gets more time by its size, at 20 MB/s: the test restore reads every table with a small buffer pool.
+/// A running backup gets extra time by size, at 20 MB/s: the test restore reads all tables with a small buffer pool.
 const BYTES_PER_MS_MIN: u64 = 20_000;
-/// The archive may be so far behind.
+/// The archive's lag above which an alarm is raised.
 const LAG_MS_MAX: u64 = 30_000;
 
-/// What the leader saw when it looked into the store last.
+/// The result of the leader's last scan of the backup store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stocktaking {
     /// Every moment between these two can be restored.
     pub from_ms: Option<u64>,
     pub until_ms: Option<u64>,
-    /// Transactions after the newest backup that the archive lacks.
+    /// The number of transactions after the newest backup that the archive lacks.
     pub gap_transactions: u64,
     /// Why the leader cannot use the store.
     pub problem: Option<String>,
@@ -30,7 +30,7 @@ pub struct Stocktaking {
 
 type Check = fn(&BackupContext<'_>, &Stocktaking) -> Option<String>;
 
-/// Every alarm by its code.
+/// All backup alarms, each as its code and the function that checks for it.
 pub const ALARMS: [(&str, Check); 9] = [
     ("store.unusable", |_, stock| stock.problem.clone()),
     ("store.damaged", |_, stock| stock.damage.clone()),
@@ -43,9 +43,9 @@ pub const ALARMS: [(&str, Check); 9] = [
     ("restore.slow", slow),
 ];
 
-/// The alarms that are on.
+/// The backup alarms that are currently raised for the replica set.
 pub fn alarms(scene: &BackupContext<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
-    // Nobody can take another backup of a deleted replica set.
+    // A deleted replica set cannot be backed up again, so only the alarms about the store apply.
     let relevant = ALARMS
         .iter()
         .filter(|it| !scene.is_deleted() || it.0.starts_with("store."));
@@ -68,7 +68,7 @@ fn gap(scene: &BackupContext<'_>, stock: &Stocktaking) -> Option<String> {
 }
 
 impl BackupContext<'_> {
-    /// How far the archive is behind, at most; None where the set has none.
+    /// An upper bound for the archive's lag. None if the replica set has no archive.
     pub fn archive_lag_ms(&self, stock: &Stocktaking) -> Option<u64> {
         let reported = self.archive().map(|it| it.fresh_ms).filter(|at| *at > 0);
         let known = self

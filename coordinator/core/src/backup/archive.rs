@@ -11,9 +11,9 @@ use vt_proto::{
 use super::{BackupContext, Commit, workers};
 use crate::log::command::RecordValue;
 
-/// An archiver that is silent for so long is replaced.
+/// An archiver that has not reported for this long is replaced.
 const SILENCE_MS: u64 = 10_000;
-/// So often the archive's position is committed, by which tablets purge.
+/// The interval for committing the archive's position, which tells tablets which binary logs they may purge.
 const CHECKPOINT_MS: u64 = 5 * MINUTE_MS;
 
 pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {

@@ -28,18 +28,18 @@ fn date(unix_ms: u64) -> (u64, u64, u64) {
     }
 }
 
-/// Counts months.
+/// A number for the month of this time, which grows by one each month.
 pub fn month(unix_ms: u64) -> u64 {
     let (year, month, _) = date(unix_ms);
     year * 12 + month
 }
 
-/// Counts weeks, which begin on Monday. The first day of 1970 was a Thursday.
+/// The number of the week since 1970. Weeks begin on Monday; the first day of 1970 was a Thursday.
 pub fn week(unix_ms: u64) -> u64 {
     (unix_ms / DAY_MS + 3) / 7
 }
 
-/// `PREFIX-20260131-030000`, of this second or the next one that is not taken. Ids sort by their time.
+/// An unused id such as `PREFIX-20260131-030000`, for this second or the next free one. Ids sort by time.
 pub fn free_id(prefix: &str, mut unix_ms: u64, is_taken: impl Fn(&str) -> bool) -> String {
     loop {
         let ((year, month, day), second) = (date(unix_ms), unix_ms % DAY_MS / 1_000);

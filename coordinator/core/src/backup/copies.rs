@@ -10,15 +10,15 @@ use vt_proto::{
 
 use super::{BackupContext, Commit, orders, workers};
 
-/// After so many failures the copy or the proof is given up.
+/// A backup or its test restore is abandoned after this many failures.
 const FAILURES_MAX: usize = 3;
-/// Between a failure and the next attempt.
+/// The delay between a failure and the next attempt.
 const RETRY_MS: u64 = 2_000;
-/// How long a copy waits for the archive to begin. A copy without a log is better than none.
+/// How long a backup waits for binary log archiving to begin. A backup without an archive is better than none.
 const ARCHIVE_PATIENCE_MS: u64 = 30_000;
-/// Another tablet would meet these too.
+/// Error codes that are not retried, because any other tablet would fail in the same way.
 const LASTING: [&str; 2] = ["backup.engine", "backup.encrypted"];
-/// These speak against the backup, and not against the host that verifies it.
+/// Error codes that indicate a damaged backup, not a problem of the host that verifies it.
 const DAMAGE: [&str; 5] = [
     "store.damaged",
     "store.missing",
@@ -110,7 +110,7 @@ fn follow(scene: &BackupContext<'_>, backup: &Backup, worker: &TabletAlias) -> O
     let promoted = orders::is_in_the_way(scene.set, backup, worker)
         .then_some("takes part in a change of primary");
     let why = promoted.or_else(|| workers::is_needed(scene, worker))?;
-    // The tablet that was asked for may never be free again.
+    // Any tablet may take over, because the requested one may never be available again.
     next.asked_tablet = None;
     Some(scene.with_backup(
         next,

@@ -17,7 +17,7 @@ use crate::log::{
     state::State,
 };
 
-/// What goes into the commit that accepts a loss. None where the set was never backed up, or knows of a loss already.
+/// The policy change for the commit that accepts a loss. None if the set has no backups, or a loss is already recorded.
 pub(crate) fn loss_accepted(state: &State, set: &ReplicaSet) -> Option<Change> {
     let record = state.backup_policies.get(&set.name)?;
     let forks_at = match set.phase {
@@ -48,7 +48,7 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     );
     let policy = RecordValue::BackupPolicy(policy);
     let mut commit = scene.commit(policy, EventKind::ArchiveForked, message);
-    // A copy that was under way begins again, as the first one of the new lineage.
+    // A backup that was being taken starts again, as the first one of the new lineage.
     let copying = scene.backups().find(|it| it.state == BackupState::Copying);
     let first = Backup {
         lineage: set.epoch.0,

@@ -11,7 +11,7 @@ use vt_proto::{
 use super::{retired, scene::backups_of};
 use crate::log::state::{State, Versioned};
 
-/// None where the tablet's replica set is not backed up.
+/// A tablet's backup and restore tasks. None if its replica set is not backed up.
 pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias) -> Option<Tasks> {
     let set = &record.value;
     let Versioned {
@@ -56,7 +56,7 @@ pub fn tasks(state: &State, record: &Versioned<ReplicaSet>, alias: &TabletAlias)
     })
 }
 
-/// Whether the tablet is primary or about to be. The order that promotes it ends its job too.
+/// Whether the tablet must not work on the backup as it is, or is becoming, primary. Its promotion also ends the job.
 pub(super) fn is_in_the_way(set: &ReplicaSet, backup: &Backup, alias: &TabletAlias) -> bool {
     let is_primary = set.primary.as_ref() == Some(alias);
     match &set.phase {
@@ -106,7 +106,7 @@ pub(super) fn restore_job(restore: &Restore, host: &ReplicaSetName) -> JobId {
     }
 }
 
-/// None while the set has no open primary, or has one that belongs to no lineage yet.
+/// The current primary and its epoch. None while the set has no writable primary, or its epoch is in no lineage yet.
 pub fn reign(state: &State, set: &ReplicaSet) -> Option<OpenEpoch> {
     let is_open = matches!(set.phase, Phase::Stable | Phase::Switching { .. });
     let policy = state.backup_policies.get(&set.name);

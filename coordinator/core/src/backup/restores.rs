@@ -23,7 +23,7 @@ use crate::log::{
     state::State,
 };
 
-/// So often tables are restored again after a change of primary or the loss of the worker.
+/// The maximum attempts to restore tables, which restart after a change of primary or the loss of the worker.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Why the set must not choose a primary now: some tablets may still have their former data.
@@ -37,7 +37,7 @@ pub(crate) fn installing(state: &State, set: &ReplicaSetName) -> Option<String> 
     ))
 }
 
-/// Why a host that has missed the restore of its set is refused. As a replica it would lose its data to a copy.
+/// Why a host that missed the restore of its replica set is refused. As a replica, a clone would overwrite its data.
 pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String> {
     let tablet = &report.tablet;
     if retired::is_deleted(state, &tablet.replica_set) {
@@ -60,7 +60,7 @@ pub(crate) fn of_older_lineage(state: &State, report: &Report) -> Option<String>
     })
 }
 
-/// A restore in a copy of the topology. It may have ended since, and must not replace data a second time.
+/// Fails an unfinished restore from a restored topology. It may have ended since, and must not replace data again.
 pub(crate) fn interrupted(mut restore: Restore) -> Restore {
     if restore.is_under_way() {
         restore.state = RestoreState::Failed;
@@ -79,7 +79,7 @@ pub(crate) fn has_data(report: &Report) -> bool {
     }
 }
 
-/// Whether the set can do without the data of this tablet.
+/// Checks that this tablet's data may be replaced, because the replica set does not depend on it.
 pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Result<(), String> {
     let set = scene.set;
     let primary = set.primary.as_ref().and_then(|it| scene.answer(it));
@@ -113,7 +113,7 @@ pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Res
 pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let all = scene.state.restores.values().map(|it| &it.value);
     all.filter(|it| it.is_under_way())
-        // Any replica set may record the failure of one that has nowhere to run.
+        // If a restore has no replica set to run on, any replica set may record its failure.
         .filter(|it| retired::host(scene.state, it).is_none_or(|host| *host == scene.set.name))
         .find_map(|restore| {
             let step = match (restore.kind, restore.state) {
@@ -146,10 +146,10 @@ pub fn jobs_elsewhere(scene: &BackupContext<'_>) -> Vec<JobReport> {
     scene.restores().filter_map(job).collect()
 }
 
-/// A commit, nothing yet, or why the restore has failed.
+/// The result of one restore step: a commit, None to keep waiting, or the reason why the restore has failed.
 type RestoreStep = Result<Option<Commit>, String>;
 
-/// What one worker has restored; None while it works.
+/// The result of one worker's restore job. None while the job is still running.
 fn outcome<'a>(
     scene: &BackupContext<'a>,
     restore: &Restore,
@@ -262,7 +262,7 @@ fn stage(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     )))
 }
 
-/// The set forms again of the tablets that have the restored data. The others are deleted.
+/// Starts a new lineage: the replica set is formed again from the tablets with restored data. The others are deleted.
 fn begin_lineage(
     scene: &BackupContext<'_>,
     restore: Restore,
@@ -292,7 +292,7 @@ fn begin_lineage(
     let set = ReplicaSet {
         epoch,
         start_gtid: gtid.clone(),
-        // A tablet whose former disk comes back learns from this which of its transactions do not count.
+        // If a tablet returns with its old disk, this history tells it which of its transactions were discarded.
         history: vec![FinishedEpoch {
             epoch: Epoch(epoch.0 - 1),
             primary: restore.workers[0].clone(),
@@ -325,7 +325,7 @@ fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     left().next().ok_or("its tablets were deleted")?;
     for worker in left() {
         let is_installed = match outcome(scene, restore, worker) {
-            // To give up would let the set form of old and restored data.
+            // Keeps waiting: giving up would let the replica set form from a mix of old and restored data.
             Err(_) if is_whole_set => false,
             outcome => outcome?.is_some(),
         };
@@ -339,7 +339,7 @@ fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     }
     let mut commit = done(scene, restore, facts);
     if is_whole_set {
-        // The new lineage gets a copy of its own, so that the old one can expire.
+        // The new lineage gets its own backup, so that the old lineage can expire.
         commit.put(scene.state, RecordValue::Backup(scene.new_backup()));
     }
     Ok(Some(commit))

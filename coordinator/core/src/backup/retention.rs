@@ -11,12 +11,12 @@ use vt_proto::{
 use super::{BackupContext, Commit, calendar};
 use crate::log::command::RecordKey;
 
-/// So many of the newest proven backups stay, however old they are.
+/// This many of the newest verified backups are kept, however old they are.
 const PROVEN_MIN: usize = 2;
-/// Records of failed backups, and of restores that have ended, that are kept for people to read.
+/// How many records of failed backups, and of finished restores, are kept for operators to read.
 const ENDED_MAX: usize = 10;
 
-/// The backups that may go. `backups` are oldest first.
+/// The backups that have expired and may be deleted. `backups` must be sorted oldest first.
 pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backup> {
     let all = || backups.iter().copied().filter(|it| !it.pinned);
     let failed = all().rev().filter(|it| it.state == BackupState::Failed);
@@ -33,12 +33,12 @@ pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backu
     let now_ms = newest.time_ms();
     let mut kept = BTreeSet::new();
     if rules.archive {
-        // The oldest moment that is promised needs a copy from before it.
+        // Restoring to the start of the retention period needs a backup from before that time.
         let start = proven
             .iter()
             .rfind(|it| it.time_ms() + rules.log_ms <= now_ms);
         kept.extend(start.or(proven.first()).map(|it| &it.id));
-        // That copy must be followed by others, or the log could never be shortened.
+        // Later backups are kept too. Otherwise the start of the binary log archive could never be deleted.
         kept.extend(
             proven
                 .iter()
@@ -67,7 +67,7 @@ pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backu
     expired
 }
 
-/// From when on the archive is kept.
+/// The earliest time for which the binary log archive is kept.
 pub fn log_from_ms(scene: &BackupContext<'_>) -> u64 {
     let newest_ms = scene.newest_proven().map_or(0, Backup::time_ms);
     newest_ms.saturating_sub(scene.policy.rules.log_ms)

@@ -1,7 +1,7 @@
-//! The backups of replica sets whose hosts are gone, and the restores that other replica sets run from them.
+//! Handles the backups of deleted replica sets, and the restores that other replica sets run from them.
 //!
-//! The record of a restore belongs to the replica set whose backups it reads. It runs where the new keyspace has those
-//! shards. That follows from the records, so they have the same form as for any other restore.
+//! A restore's record belongs to the replica set whose backups it reads. It runs on the replica set that has those
+//! shards of the new keyspace. That is derived from the records, so they look the same as for any other restore.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ use vt_proto::{
 
 use crate::{failover::membership::forming_set, log::state::State, workflow::history};
 
-/// Stands in a scene for the record of a deleted replica set: it has no primary, so nothing is decided for it.
+/// A placeholder in a `Scene` for a deleted replica set's record. It has no primary, so no decision is made for it.
 pub(super) static NO_SET: LazyLock<ReplicaSet> =
     LazyLock::new(|| forming_set("deleted".parse().expect("a valid name")));
 
@@ -27,7 +27,7 @@ pub(crate) fn closed(mut policy: BackupPolicy, set: &ReplicaSet) -> BackupPolicy
     policy
 }
 
-/// Whether a deleted replica set has left a history in a store. Another of the same name would write into it.
+/// Whether a deleted replica set has left backups in a store. A new set with the same name would write into them.
 pub fn is_deleted(state: &State, set: &ReplicaSetName) -> bool {
     let policy = state.backup_policies.get(set);
     !state.replica_sets.contains_key(set)

@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// A worker that is silent for so long loses its job.
+/// A worker that has not reported for this long loses its job.
 const WORKER_SILENCE_MS: u64 = 60_000;
 
 /// The backups of a replica set, oldest first.
@@ -76,13 +76,13 @@ impl Commit {
     }
 }
 
-/// One replica set that is backed up.
+/// The inputs for decisions about the backups of one replica set.
 #[derive(Clone, Copy)]
 pub struct BackupContext<'a> {
     pub state: &'a State,
     pub members: &'a SetMembers,
     pub health: &'a Health,
-    /// Only a stand-in if the replica set was deleted. `policy` has its name in any case.
+    /// The replica set's record, or a placeholder if it was deleted. `policy` always has the real name.
     pub set: &'a ReplicaSet,
     pub policy: &'a BackupPolicy,
     pub now: Now,
@@ -131,7 +131,7 @@ impl<'a> BackupContext<'a> {
         aliases.filter_map(move |alias| Some(&state.tablets.get(alias)?.value))
     }
 
-    /// What the archiver said last of the current epoch.
+    /// The archiver's latest report, if it is for the current epoch.
     pub fn archive(&self) -> Option<&'a ArchiveReport> {
         let tasks = self
             .last_report(self.policy.archiver.as_ref()?)?
@@ -143,7 +143,7 @@ impl<'a> BackupContext<'a> {
             .filter(|it| it.epoch == self.set.epoch)
     }
 
-    /// What a tablet said last of its jobs.
+    /// The job states in a tablet's latest report.
     pub fn jobs(&self, alias: &TabletAlias) -> &'a [JobReport] {
         let tasks = self.last_report(alias).and_then(|it| it.tasks.as_ref());
         tasks.map_or(&[], |it| &it.jobs)
@@ -189,7 +189,7 @@ impl<'a> BackupContext<'a> {
         self.now.unix_ms.saturating_sub(unix_ms)
     }
 
-    /// A backup that waits for a tablet, under an id that is free.
+    /// A new backup record with an unused id. No tablet is assigned to it yet.
     pub(crate) fn new_backup(&self) -> Backup {
         let (set, now_ms) = (&self.policy.set, self.now.unix_ms);
         let id = calendar::free_id(set.as_str(), now_ms, |id| {
@@ -198,7 +198,7 @@ impl<'a> BackupContext<'a> {
         Backup::asked(set.clone(), id, self.policy.lineage, now_ms)
     }
 
-    /// Every commit writes the policy: then two decisions about one set conflict, and agents hear of their tasks.
+    /// Every commit writes the policy, so that two decisions about one set conflict and agents get their tasks.
     pub(crate) fn with_policy(&self, change: impl FnOnce(&mut BackupPolicy)) -> Commit {
         let (mut commit, mut policy) = (Commit::default(), self.policy.clone());
         change(&mut policy);

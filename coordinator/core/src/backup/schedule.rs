@@ -8,9 +8,9 @@ use vt_proto::{
 use super::{BackupContext, Commit};
 use crate::log::moves;
 
-/// After a backup or proof that was given up.
+/// The delay before retrying after a backup or test restore was abandoned.
 const AGAIN_MS: u64 = HOUR_MS;
-/// The newest backup is verified at least so often.
+/// The maximum interval between test restores of the newest backup.
 const PROOF_MS: u64 = 7 * DAY_MS;
 
 /// The first scheduled time after this one.
@@ -27,7 +27,7 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let newest = scene.backups().filter(|it| it.is_usable()).last();
     let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
         .is_some_and(|due| newest.is_none() || due <= scene.now.unix_ms);
-    // The archive of moved shards is of no use without a copy, whether or not there is a schedule.
+    // After shards have moved here, their archive is useless without a backup, so one is due even without a schedule.
     let mut arrived =
         moves::unfinished(scene.state).filter(|it| it.0.switched && it.1.is_of_shards());
     let is_due =

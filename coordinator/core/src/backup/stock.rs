@@ -8,13 +8,13 @@ use vt_proto::{
 use super::{BackupContext, Commit};
 use crate::log::command::RecordKey;
 
-/// So long no copy begins while unused objects are deleted. A copy might use one of them again.
+/// The longest that backups wait while unused objects are deleted. A new backup might reuse one of those objects.
 pub const COLLECT_MS_MAX: u64 = HOUR_MS;
 
-/// News from the store of one replica set.
+/// A result of the leader's work in the backup store of one replica set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// A backup lies in the store. Records lack it after the topology was restored, or the store was added again.
+    /// A backup is in the store. Its record is missing after a topology restore, or if the store was added again.
     Present {
         id: String,
         lineage: u64,
@@ -32,7 +32,7 @@ pub enum Finding {
     CollectionEnds,
 }
 
-/// None where the records say so already, or do not allow it.
+/// The commit that records a finding. None if the records already reflect it, or do not allow it.
 pub fn note(scene: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
     let known = |id: &str| scene.backups().find(|it| it.id == id).cloned();
     match finding {
@@ -40,7 +40,7 @@ pub fn note(scene: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
         Finding::Present { id, lineage, copy } => {
             let mut backup = Backup::asked(scene.policy.set.clone(), id, lineage, copy.begin_ms);
             (backup.state, backup.copy) = (BackupState::Stored, Some(copy));
-            // Nobody knows whether it was pinned or kept as a monthly one, so retention leaves it to an operator.
+            // It may have been pinned or kept as a monthly backup, so it is pinned until an operator decides.
             backup.pinned = true;
             Some(scene.with_backup(
                 backup,

@@ -1,9 +1,9 @@
 //! Adjusts where the restores of several replica sets end, so that each atomic commit is in all of them or in none.
 //!
-//! A commit leaves three kinds of marks in the binary logs, each caused by the one before: the prepares, the decision,
-//! and the commits of the branches. It is restored if its decision is. So a log ends earlier where a mark lacks its
-//! cause. A restore also goes on beyond its end for the commit of a branch that is decided, and leaves out the prepare of
-//! one that is not: a restored primary would ask a decider that may not be restored yet.
+//! An atomic commit leaves three kinds of marks in the binary logs, each caused by the one before: the prepares, the
+//! decision, and the commits of the branches. It is restored if its decision is. So a restore ends before any mark
+//! whose cause is not restored. It also adds the later commit of a decided branch, and omits the prepare of an
+//! undecided one, because a restored primary would ask a deciding replica set that may not be restored yet.
 //!
 //! MySQL logs nothing for a branch that has changed no row. Today each branch writes a receipt, but in the archives of
 //! release 0.3 a decision may name a replica set that has no mark of it at all.
@@ -15,11 +15,11 @@ use vt_proto::{
     ids::ReplicaSetName,
 };
 
-/// The logs must begin so long before the earliest end: the time for a decision, and as much for clocks that differ.
+/// The logs must start this long before the earliest end: the time limit of a decision, plus as much for clock skew.
 pub const MARGIN_US: u64 = 2 * DECISION_SECONDS_MAX * 1_000_000;
 
 const CLOCK_DIFFERENCE_US_MAX: u64 = MARGIN_US / 2;
-/// Assumed for a decision without receipts, if no other commit shows how much two clocks differ.
+/// The clock skew assumed for a decision without receipts, if no other commit shows the actual skew.
 const CLOCK_DIFFERENCE_US_USUAL: u64 = 2_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// The other replica sets that it names.
+    /// The other replica sets that this mark names.
     pub fn sets(&self) -> &[ReplicaSetName] {
         match &self.step {
             XaStep::Prepare { decider } | XaStep::Commit { decider } => {
@@ -57,11 +57,11 @@ impl Mark {
     }
 }
 
-/// What a replica set has logged around the end of its restore.
+/// The atomic commit marks in one replica set's binary log around the end of its restore.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     pub marks: Vec<Mark>,
-    /// So many of them lie before that end.
+    /// The number of `marks` that lie before the end of the restore.
     pub restored: usize,
     /// The archive has everything up to this time, on the clock of this replica set.
     pub archived_until_us: u64,
@@ -71,18 +71,18 @@ pub struct Log {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub restored: usize,
-    /// The commits behind those.
+    /// The positions of commit marks after the first `restored` marks that are restored too.
     pub added: Vec<usize>,
-    /// The prepares among those that would stay undecided.
+    /// The positions of prepare marks among the first `restored` that are skipped, because they would stay undecided.
     pub left_out: Vec<usize>,
 }
 
-/// Where the marks of one commit are.
+/// The positions of one atomic commit's marks in the logs of all replica sets.
 #[derive(Default)]
 struct Trace<'a> {
     first_us: Option<u64>,
     decision: Option<(&'a ReplicaSetName, usize)>,
-    /// Those of the decision, without the replica sets that have nothing to commit in their logs.
+    /// The participants that the decision names, except those that have nothing to commit in their logs.
     participants: Vec<&'a ReplicaSetName>,
     decider: Option<&'a ReplicaSetName>,
     prepares: BTreeMap<&'a ReplicaSetName, usize>,
@@ -93,11 +93,11 @@ struct Trace<'a> {
 type Ends<'a> = BTreeMap<&'a ReplicaSetName, usize>;
 
 impl<'a> Trace<'a> {
-    /// `is_old`: a mark that was not found lies before the beginning of its log.
+    /// Whether the commit's decision is restored. With `is_old`, a missing mark is assumed to precede its log.
     fn is_decided(&self, ends: &Ends<'a>, is_old: bool) -> bool {
         match self.decision {
             Some((set, at)) => at < ends[set],
-            // Nothing is known of a replica set without a log, so its decision is taken from the commits.
+            // If the deciding replica set has no log here, its decision is inferred from the branches' commits.
             None => is_old || self.decider.is_some_and(|it| !ends.contains_key(it)),
         }
     }
@@ -160,7 +160,7 @@ fn traces(logs: &BTreeMap<ReplicaSetName, Log>) -> Vec<Trace<'_>> {
     traces
 }
 
-/// By how much the clock of the first replica set is at most ahead of that of the second. A mark never comes before its cause.
+/// For pairs of replica sets, how far the first clock can be ahead of the second, given that a mark follows its cause.
 fn clock_leads<'a>(
     traces: &[Trace<'a>],
     logs: &BTreeMap<ReplicaSetName, Log>,
@@ -189,8 +189,8 @@ fn clock_leads<'a>(
     leads
 }
 
-/// A branch is prepared before its decision. So if an archive goes on beyond the decision and has no mark of the branch,
-/// nothing of it is still to come.
+/// Removes participants that changed no row. A branch is prepared before its decision, so if an archive extends past
+/// the decision without a mark of the branch, none will follow.
 fn drop_empty_branches(traces: &mut [Trace<'_>], logs: &BTreeMap<ReplicaSetName, Log>) {
     let leads = clock_leads(traces, logs);
     for trace in traces {
@@ -239,11 +239,11 @@ pub fn earlier_start_us(
         .then(|| first_us.saturating_sub(MARGIN_US))
 }
 
-/// All `logs` have every mark from `start_us` on that their archive has, until [`MARGIN_US`] behind the latest end.
+/// Computes where each restore ends. `logs` need all marks from `start_us` to [`MARGIN_US`] past the latest end.
 pub fn cuts(logs: &BTreeMap<ReplicaSetName, Log>, start_us: u64) -> BTreeMap<ReplicaSetName, Cut> {
     let mut ends: Ends<'_> = logs.iter().map(|(set, log)| (set, log.restored)).collect();
     let mut traces = traces(logs);
-    // Ends only move back, so few passes are needed with the newest first.
+    // Ends only move to earlier positions, so handling the newest commits first needs few passes.
     traces.sort_by_key(|it| std::cmp::Reverse(it.first_us));
     // A replica set that was down commits its branches long after it has prepared them.
     let is_late = |trace: &Trace<'_>| {
@@ -290,8 +290,8 @@ pub fn cuts(logs: &BTreeMap<ReplicaSetName, Log>, start_us: u64) -> BTreeMap<Rep
 mod tests {
     use super::*;
 
-    /// `P1`, `D1`, `C1` and `R1` are the marks of commit 1, and `|` is the end. Commits from 5 on are old. `E1` is a
-    /// decision without receipts, and `+3` says that the archive goes on for 3 s.
+    /// Parses a log. `P1`, `D1`, `C1` and `R1` are the marks of commit 1, and `|` ends the restore. Commits from 5 on
+    /// are old. `E1` is a decision without receipts, and `+3` says that the archive continues for 3 s.
     fn log(text: &str, other: &str) -> Log {
         let (mut log, other) = (Log::default(), other.parse::<ReplicaSetName>().unwrap());
         for word in text.split(' ') {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_ahead_does_not_hide_the_end_of_its_archive() {
+    fn a_decision_is_not_restored_if_an_archive_only_seems_to_pass_it_due_to_clock_skew() {
         let mut logs = logs("E1 E2 |", "P1 C1 | +10");
         logs.values_mut().next().unwrap().marks[1].time_us += 1;
         for mark in &mut logs.values_mut().next_back().unwrap().marks {
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_read_if_the_result_may_depend_on_earlier_marks() {
+    fn the_logs_are_read_from_an_earlier_time_if_the_cuts_may_depend_on_earlier_marks() {
         for (a, b, expected) in [
             ("D5 |", "P5 |", Some(0)),
             ("|", "P5 |", Some(0)),
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_restored_everywhere_or_nowhere() {
+    fn an_atomic_commit_is_restored_in_all_replica_sets_or_in_none() {
         for (a, b, expected) in [
             ("D1 |", "P1 | C1", ["D1", "P1 C1"]),
             ("| D1", "P1 | C1", ["", ""]),
@@ -366,15 +366,15 @@ mod tests {
             // The clocks differ.
             ("D1 |", "| P1 C1", ["", ""]),
             ("| D1", "P1 C1 |", ["", ""]),
-            // One archive ends early, and a commit that goes takes another with it.
+            // One archive ends early. Dropping one commit can also drop another.
             ("D1 |", "P1 |", ["", ""]),
             ("|", "P1 C1 |", ["", ""]),
             ("P2 D1 P3 C2 C3 |", "D2 D3 |", ["P2 C2", "D2"]),
-            // The other marks lie before the logs.
+            // The commit's other marks lie before the start of the logs.
             ("D5 |", "C6 |", ["D5", "C6"]),
             ("|", "P5 | C5", ["", "P5 C5"]),
             ("|", "C1 | C2", ["", "C1 C2"]),
-            // A branch has changed no row, unless its archive may end before its prepare.
+            // A branch without marks counts as having changed no row, unless its archive may end before its prepare.
             ("E1 |", "| +3", ["E1", ""]),
             ("E1 |", "| +1", ["", ""]),
             ("D1 |", "| +3", ["", ""]),

@@ -9,12 +9,12 @@ use vt_proto::{
 
 use super::BackupContext;
 
-/// A replica that lags more gives no copy.
+/// A replica that lags more than this is not used for a backup.
 const LAG_MS_MAX: u64 = 60_000;
-/// Backups that are copied or verified at once for one store.
+/// The maximum number of backups that are taken or verified at once for one store.
 const AT_ONCE_MAX: usize = 4;
 
-/// Smaller is better: `rdonly`, then replicas that no commit waits for, then ackers, the primary last.
+/// Ranks a tablet for backup work, lowest first: `rdonly`, then replicas that are not ackers, ackers, and the primary.
 pub(super) fn rank(scene: &BackupContext<'_>, tablet: &Tablet) -> impl Ord + use<> {
     let alias = &tablet.alias;
     (
@@ -25,12 +25,12 @@ pub(super) fn rank(scene: &BackupContext<'_>, tablet: &Tablet) -> impl Ord + use
     )
 }
 
-/// Whether the tablet's agent answers, and is of a version that has tasks.
+/// Whether the tablet's agent is reporting, and is of a version that supports backup tasks.
 pub(super) fn takes_tasks(scene: &BackupContext<'_>, alias: &TabletAlias) -> bool {
     scene.answer(alias).is_some_and(|it| it.tasks.is_some())
 }
 
-/// Why a tablet must leave a backup to others, also one that it has begun.
+/// The reason, if any, why a tablet must not work on a backup, even on one that it has begun.
 pub(super) fn is_needed(scene: &BackupContext<'_>, alias: &TabletAlias) -> Option<&'static str> {
     let awaits_copy = |alias| scene.answer(alias).is_some_and(|it| it.awaits_copy);
     if scene.state.drains.contains_key(alias) {
@@ -72,7 +72,7 @@ pub(crate) fn unfit(
     }
 }
 
-/// The tablet that is to copy or verify, or why none can now.
+/// Chooses the tablet that takes or verifies a backup. The error says why none can do so now.
 pub(super) fn choose<'a>(
     scene: &BackupContext<'a>,
     backup: &Backup,
@@ -116,11 +116,11 @@ pub(super) fn choose<'a>(
             None => fit.push(tablet),
         }
     }
-    // Pages of two tablets differ even where their rows are equal, so another tablet costs a full copy.
+    // Prefers the last backup's tablet. Pages differ between tablets even for equal rows, so another needs a full copy.
     let last = scene.backups().filter_map(|it| it.copy.as_ref()).last();
     let best = fit.into_iter().min_by_key(|it| {
         let is_other = last.is_none_or(|copy| copy.tablet != it.alias.to_string());
-        // Failovers and switchovers prefer the first alias among equals.
+        // Among equals the last alias is chosen, because failovers and switchovers prefer the first.
         (
             scene
                 .answer(&it.alias)

@@ -11,29 +11,29 @@ use vt_proto::{
 
 use crate::log::requests::fingerprint;
 
-/// How many members a group may begin with: an odd number, so that none is there in vain.
+/// The allowed sizes of a new group. They are odd, because one more member would not tolerate one more failure.
 const FIRST_MEMBERS: [usize; 3] = [1, 3, 5];
 
-/// Who a coordinator is by its configuration and its data directory.
+/// A coordinator's identity, according to its configuration and its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
     /// The cluster's name.
     pub cluster: String,
     pub member_id: u64,
     pub directory_id: String,
-    /// All members of its configuration.
+    /// The ids and addresses of all members in the coordinator's configuration.
     pub members: BTreeMap<u64, String>,
 }
 
-/// What a coordinator that was asked says.
+/// Another coordinator's reply when it is asked for its identity and its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub from: Introduction,
-    /// None: it is in no group yet either.
+    /// The group that the replying coordinator is in. None: it is in no group yet either.
     pub group: Option<Group>,
 }
 
-/// The group that it is in.
+/// The Raft group that a replying coordinator belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     pub cluster_id: String,
@@ -41,25 +41,25 @@ pub struct Group {
     pub next_coordinator: u64,
 }
 
-/// What is to be done.
+/// What a coordinator with an empty data directory does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Every member begins with the same: these records, all of them voters.
+    /// Form a new group. Every member starts with these same records, and all are voters.
     Begin {
         cluster_id: String,
         coordinators: Vec<Coordinator>,
     },
-    /// The leader is to be asked to bind the directory; then as with [`Decision::Follow`].
+    /// Ask the leader to register this data directory, then continue as for [`Decision::Follow`].
     Join { cluster_id: String },
-    /// The group knows this directory: its leader brings everything.
+    /// The group already knows this data directory. Start empty, and receive the state from the leader.
     Follow { cluster_id: String },
-    /// Nothing now: somebody has to do something first.
+    /// Wait and ask again. The text says what has to happen first.
     Wait(String),
-    /// Never: somebody has to change something here.
+    /// Give up. The text says what an operator must change on this coordinator.
     Refuse(String),
 }
 
-/// Decides by the answers of the other members of the configuration; None where one did not answer.
+/// Decides from the replies of the other configured members. A reply is None if that member did not answer.
 pub fn decide(
     me: &Introduction,
     formats: u32,
@@ -91,7 +91,7 @@ pub fn decide(
     by_groups(me, &newest(&groups))
 }
 
-/// Those that speak of the newest group of the cluster: what was restored or recovered has taken the place of the one before.
+/// Keeps only the replies about the cluster's newest group: a restored or recovered group replaces the earlier one.
 fn newest<'a>(groups: &[&'a Group]) -> Vec<&'a Group> {
     let is_newest = |group: &&&Group| {
         let mut others = groups.iter();
@@ -100,7 +100,7 @@ fn newest<'a>(groups: &[&'a Group]) -> Vec<&'a Group> {
     groups.iter().filter(is_newest).copied().collect()
 }
 
-/// The members may know different states of one group; what is never taken back counts first.
+/// Members may report different states of one group. Decisions based on facts that cannot change take priority.
 fn by_groups(me: &Introduction, groups: &[&Group]) -> Decision {
     let mut decisions: Vec<Decision> = groups.iter().map(|group| by_group(me, group)).collect();
     decisions.sort_by_key(|decision| match decision {
@@ -161,7 +161,7 @@ fn begin(me: &Introduction, formats: u32, answers: &BTreeMap<u64, Option<Answer>
         }
         directories.insert(*id, answer.from.directory_id.clone());
     }
-    // Every one of them must say that it is new: one that is not there may hold the cluster's data.
+    // Every member must confirm that it is new, because an absent one may hold the cluster's data.
     if !missing.is_empty() {
         return Decision::Wait(format!(
             "a new group forms only when all of its members are running: start coordinator {}",
@@ -193,7 +193,7 @@ fn begin(me: &Introduction, formats: u32, answers: &BTreeMap<u64, Option<Answer>
     }
 }
 
-/// Whether the id is that of a cluster of this name.
+/// Whether `cluster_id` belongs to a cluster with this name.
 pub fn is_of(cluster_id: &str, name: &str) -> bool {
     cluster_id
         .rsplit_once('-')
@@ -222,7 +222,7 @@ mod tests {
         Some(Answer { from, group: None })
     }
 
-    /// A member of a group in which coordinator 1 has this directory; `-` it leaves, `!` it is not there.
+    /// The reply of a group member that records this directory for coordinator 1. `-` means leaving, `!` no record.
     fn in_group(id: u64, directory_of_1: &str, next: u64) -> Option<Answer> {
         let record = |id, directory: &str| Coordinator {
             id,
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_new_group_begin_alike() {
+    fn all_members_of_a_new_group_start_with_the_same_records() {
         let mut begun = Vec::new();
         for me in 1..=3 {
             let others = (1..=3).filter(|id| *id != me);
@@ -265,7 +265,7 @@ mod tests {
             matches!(&begun[0], Decision::Begin { coordinators, .. } if coordinators.len() == 3)
         );
         assert!(begun.iter().all(|decision| *decision == begun[0]));
-        // The same configuration with other directories is another cluster.
+        // The same configuration with other data directories forms a different cluster.
         let again = decide(
             &introduction(1, "dx", 3),
             1,
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_directory_never_begins_beside_a_group() {
+    fn a_coordinator_with_an_empty_directory_never_forms_a_new_group_if_one_exists() {
         let follow = || Decision::Follow {
             cluster_id: "demo-1".to_owned(),
         };
@@ -288,7 +288,7 @@ mod tests {
             (in_group(2, "d1", 4), None, follow()),
             (in_group(2, "", 4), None, join()),
             (in_group(2, "", 4), in_group(3, "d1", 4), follow()),
-            // It began with the others and was stopped before it wrote that down.
+            // This coordinator formed the group with the others, but was stopped before it stored that.
             (in_group(2, "d1", 4), fresh(3), follow()),
         ];
         for (two, three, expected) in exact {
@@ -305,7 +305,7 @@ mod tests {
             };
             assert!(why.contains(expected), "{why}");
         }
-        // Coordinator 3 is of the group that was before, and knows this directory.
+        // Coordinator 3 still belongs to the previous group, which knows this directory.
         let mut after = in_group(2, "", 4);
         after.as_mut().unwrap().group.as_mut().unwrap().cluster_id = "demo-1.7".to_owned();
         assert_eq!(
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_differ_are_told() {
+    fn differing_member_lists_and_an_even_member_count_are_reported() {
         let mut two = fresh(2);
         two.as_mut().unwrap().from.members.remove(&3);
         let Decision::Wait(why) = decision(two, fresh(3)) else {

@@ -42,39 +42,39 @@ use stall::DiskLatency;
 use transfer::{Receiver, Senders};
 use waiting::{Reads, Writes};
 
-/// Who a member is.
+/// A member's identity and settings.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
     pub cluster_id: String,
     pub id: u64,
-    /// Names its data directory, for ever.
+    /// The permanent id of the member's data directory.
     pub directory_id: String,
-    /// Where this one serves gRPC, for as long as it knows no record of itself.
+    /// This member's gRPC address, used until it has a record of itself.
     pub address: String,
-    /// Where other members serve gRPC, for as long as this one knows no records of them.
+    /// The other members' gRPC addresses, used until this member has records of them.
     pub contacts: BTreeMap<u64, String>,
-    /// Different in each life: of election time-outs, and of what must not be mistaken for something of an earlier life.
+    /// Differs at each process start. Seeds the election timeouts, and ids that must not match those of an earlier run.
     pub seed: u64,
     pub limits: Limits,
 }
 
-/// When the log is cut. Simulations make all of it small.
+/// The thresholds for compacting the Raft log. Simulations set them low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Entries applied since the last snapshot that make the next one due.
+    /// A snapshot is taken after this many entries have been applied since the last one.
     pub snapshot_every_entries: u64,
-    /// Bytes of the log that make a snapshot due.
+    /// A snapshot is also taken when the log reaches this size.
     pub log_bytes: u64,
-    /// Entries that stay in the log behind a snapshot, for members that are a little behind.
+    /// The number of entries kept in the log after a snapshot covers them, for members that lag a little.
     pub tail_entries: u64,
-    /// Bytes that these may take.
+    /// The size limit for the entries of `tail_entries`.
     pub tail_bytes: u64,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // Far fewer than one of a hundred writes then waits for one.
+            // At this interval, far fewer than 1 % of writes wait for a snapshot.
             snapshot_every_entries: 50_000,
             log_bytes: 32 << 20,
             tail_entries: 5_000,
@@ -83,7 +83,7 @@ impl Default for Limits {
     }
 }
 
-/// A member that cannot go on: what it stores or receives makes no sense to this version.
+/// A fatal error of a member: this version cannot interpret data that it has stored or received.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     #[error("the stored snapshot cannot be read")]
@@ -104,15 +104,15 @@ pub enum MemberError {
     Peer(#[from] PeerError),
 }
 
-/// A batch on its way to the disk, with what follows when it is there.
+/// A batch that is being written to disk, and the actions to take once it is durable.
 struct InFlight {
     sequence: u64,
-    /// The number of the ready value that it came from; a snapshot of our own has none.
+    /// The number of the Raft `Ready` that the batch came from. None for a snapshot that this member took.
     number: Option<u64>,
     messages: Vec<wire::RaftMessage>,
 }
 
-/// How often something happened since the start.
+/// Event counters since this member started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub proposals: u64,
@@ -121,7 +121,7 @@ pub struct Counts {
     pub snapshots_installed: u64,
 }
 
-/// One member.
+/// The state machine of one coordinator in the Raft group.
 pub struct Member {
     config: MemberConfig,
     peer: Peer,
@@ -133,32 +133,32 @@ pub struct Member {
     reads: Reads,
     senders: Senders,
     receiver: Receiver,
-    /// Who is in the group, as applied.
+    /// The group's membership according to the applied log entries.
     membership: Membership,
     membership_waits: Option<String>,
     membership_due: bool,
     /// The term in which this member leads, if it does.
     leads_term: Option<u64>,
-    /// The core knows that it leads.
+    /// Whether the core has been told that this member is the leader.
     core_leads: bool,
     applied: u64,
     snapshot_index: u64,
-    /// Decisions up to here were told in an earlier life.
+    /// Audit events up to this log index were already emitted before the last restart.
     told_up_to: u64,
     last_heard_ms: BTreeMap<u64, u64>,
-    /// Since nobody was heard.
+    /// Ticks since the last message from any other member.
     lonely_ticks: u32,
-    /// The newest format that each of the others understands.
+    /// The newest format that each other member supports.
     heard_formats: BTreeMap<u64, u32>,
-    /// Where others say that they are, as far as the records here do not know it.
+    /// Addresses that other members have announced in their messages, where the local records differ or lack them.
     heard_addresses: BTreeMap<u64, String>,
     patience: DiskLatency,
     disk_full: bool,
-    /// Since it leads with a full disk.
+    /// Ticks for which this member has been the leader with a full disk.
     full_ticks: u32,
     /// Another member has said that this one was removed.
     removed: bool,
-    /// The group that has taken the place of this one, if another member spoke for it.
+    /// The id of the group that has replaced this one, if a member of that group has sent a message.
     successor: Option<String>,
     stopping_ticks: Option<u32>,
     stopped: bool,
@@ -166,7 +166,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// The member as it was when `stored` was persisted; one that stored nothing waits to be told by a leader what there is.
+    /// Restores a member from its stored data. With nothing stored, it waits for a leader to send it the state.
     pub fn new(
         config: MemberConfig,
         stored: Stored,
@@ -225,22 +225,21 @@ impl Member {
         })
     }
 
-    /// The deciding core with the replicated state.
+    /// The core, which holds the replicated state and makes the decisions.
     pub fn core(&self) -> &Core {
         &self.core
     }
 
-    /// How often things happened.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// Leads, and has applied everything that was ever committed.
+    /// Whether this member is the leader and has applied all entries committed by earlier leaders.
     pub fn leads(&self) -> bool {
         self.core_leads
     }
 
-    /// The term in which it is.
+    /// The member's current Raft term.
     pub fn term(&self) -> u64 {
         self.peer.term()
     }
@@ -250,12 +249,12 @@ impl Member {
         self.applied
     }
 
-    /// Who is in the group, as applied.
+    /// The group's membership according to the applied log entries.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// Takes in something that happened; what follows from it is said by [`Member::advance`], except for answers.
+    /// Accepts one input. Apart from immediate replies, its results are returned by [`Member::advance`].
     pub fn take(&mut self, now: Now, input: Input) {
         match input {
             Input::Tick => self.tick(now),
@@ -332,7 +331,7 @@ impl Member {
 
     fn propose(&mut self, command: &Command) -> Result<(), WriteError> {
         let bytes = codec::encode_command(command);
-        // A member of an earlier release could not receive or apply it.
+        // A member of an earlier release could not receive or apply such a large command.
         if bytes.len() > PROPOSAL_BYTES_MAX && !command.may_be_large(self.core.state().format) {
             return Err(WriteError::TooLarge);
         }
@@ -348,11 +347,11 @@ impl Member {
         Ok(())
     }
 
-    /// One event for the core, and everything that follows from it.
+    /// Passes one event to the core, and handles the resulting effects.
     fn step(&mut self, now: Now, event: Event) {
         for effect in self.core.step(now, event) {
             match effect {
-                // Where it is not taken, the core proposes again as long as it sees reason to.
+                // If the proposal is rejected, the core proposes it again for as long as it is needed.
                 Effect::Propose(command) => drop(self.propose(&command)),
                 Effect::Finished {
                     request_id,

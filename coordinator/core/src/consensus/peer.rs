@@ -26,20 +26,20 @@ use crate::log::command::LARGE_PROPOSAL_BYTES_MAX;
 use log::MemoryLog;
 use random::SplitMix;
 
-/// Ticks without a leader before an election; twice as many at most.
+/// The minimum election timeout in ticks. The actual timeout is random, and at most twice as long.
 pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats of a leader.
 pub const HEARTBEAT_TICKS: usize = 2;
-/// Size of one append message: several fit into a gRPC message, and one does not delay heartbeats noticeably.
+/// The size limit of an append message: several fit into a gRPC message, and one hardly delays heartbeats.
 pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// Append messages on their way to one member: more than a round trip within a region can hold.
+/// The most unacknowledged append messages to one member: more than one round trip within a region needs.
 pub const INFLIGHT_MESSAGES_MAX: usize = 256;
-/// Bytes of proposals that are not committed yet; beyond it proposals are refused as busy.
+/// The size limit for uncommitted proposals. Beyond it, proposals are refused as busy.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of entries applied at one time, so that ticks are not late after a restart.
+/// The most bytes of entries that are applied at one time, so that ticks are not delayed after a restart.
 const COMMITTED_BYTES_PER_READY_MAX: u64 = 4 << 20;
 
-/// Who this member is. With whom it agrees stands in what is stored.
+/// A peer's identity. The group's membership comes from the stored data instead.
 #[derive(Clone, Debug)]
 pub struct PeerConfig {
     pub id: u64,
@@ -47,31 +47,31 @@ pub struct PeerConfig {
     pub seed: u64,
 }
 
-/// One change of who is in the group.
+/// One change of the group's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberChange {
-    /// Receives the log and does not count.
+    /// Adds a member that receives the log but does not vote.
     AddLearner(u64),
     AddVoter(u64),
     Remove(u64),
 }
 
-/// Who is in the group, as far as this member has applied the log.
+/// The group's membership, as far as this member has applied the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
-    /// Those who voted before the change that is under way; empty when none is.
+    /// The voters from before the joint change that is in progress. Empty if there is none.
     pub voters_before: Vec<u64>,
 }
 
 impl Membership {
-    /// Everybody whose vote counts now.
+    /// Whether this member's vote counts now.
     pub fn votes(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.voters_before.contains(&id)
     }
 
-    /// Everybody who receives the log.
+    /// Whether this member receives the log, as a voter or a learner.
     pub fn holds(&self, id: u64) -> bool {
         self.votes(id) || self.learners.contains(&id)
     }
@@ -92,7 +92,7 @@ impl Membership {
     }
 }
 
-/// Why a proposal was not taken.
+/// Why a proposal was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("this member is not the leader")]
@@ -112,7 +112,7 @@ pub enum PeerError {
     Raft(#[from] raft::Error),
 }
 
-/// Whether this member leads.
+/// A member's Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     #[default]
@@ -121,20 +121,20 @@ pub enum Role {
     Leader,
 }
 
-/// A log entry that a majority has: to be applied in order, exactly once.
+/// A committed log entry. It must be applied exactly once, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub index: u64,
     pub content: Content,
 }
 
-/// What a committed entry says.
+/// The content of a committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// The mark of a new leader, and what is left of a change of membership that came too early.
+    /// A new leader's first entry, or a membership change that Raft emptied because it came too early.
     Empty,
     Command(Vec<u8>),
-    /// Who is in the group from here on.
+    /// The group's membership from this entry on.
     Membership(Membership),
 }
 
@@ -145,28 +145,28 @@ pub struct ReadReady {
     pub index: u64,
 }
 
-/// What is to be done now.
+/// The work that Raft has for the caller now: data to persist, messages to send, and entries to apply.
 #[derive(Debug, Default, PartialEq)]
 pub struct Ready {
-    /// For [`Peer::persisted`].
+    /// The number to pass to [`Peer::persisted`] once the batch is on disk.
     pub number: u64,
-    /// To be persisted, in the order of numbers; one flush may serve several.
+    /// The data to persist, in the order of `number`. One flush may cover several batches.
     pub batch: Batch,
     pub send_now: Vec<wire::RaftMessage>,
-    /// They promise what stands in this batch and all earlier ones: to be sent when those are on disk, never before.
+    /// Messages that rely on this batch and all earlier ones. They must be sent only after those are on disk.
     pub send_after_persist: Vec<wire::RaftMessage>,
-    /// A snapshot of the leader: replaces the applied state, before anything of `committed`.
+    /// A snapshot from the leader. It must replace the applied state before any entry of `committed` is applied.
     pub installed: Option<wire::RaftSnapshot>,
     pub committed: Vec<Committed>,
     pub reads: Vec<ReadReady>,
 }
 
-/// What a leader knows of a member.
+/// The leader's view of one member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberProgress {
     pub id: u64,
     pub matched: u64,
-    /// Heard within the last election time-out.
+    /// The member has responded within the last election timeout.
     pub active: bool,
 }
 
@@ -177,18 +177,18 @@ pub struct Peer {
     /// Term and role for which the election time-out was drawn.
     drawn_for: (u64, StateRole),
     election_ticks: usize,
-    /// Numbers of ready values that are not persisted, with the index of the snapshot in it.
+    /// The numbers of the `Ready` values that are not persisted yet, each with the index of its snapshot, if any.
     unpersisted: VecDeque<(u64, Option<u64>)>,
-    /// How long a member has owed the answer to a snapshot.
+    /// For each member that was sent a snapshot, the ticks since then without a reply.
     snapshot_ticks: BTreeMap<u64, u32>,
-    /// How long the snapshot that is held ready was not received by anybody.
+    /// Ticks for which the prepared snapshot has not been sent to any member.
     snapshot_idle_ticks: u32,
     last_hard_state: wire::RaftHardState,
     electable: bool,
 }
 
 impl Peer {
-    /// The member as it was when `stored` was persisted. The applied state must be that of the stored snapshot.
+    /// Restores a peer from its stored data. The caller's applied state must be that of the stored snapshot.
     pub fn new(
         config: &PeerConfig,
         stored: Stored,
@@ -225,14 +225,14 @@ impl Peer {
             electable: true,
         };
         if peer.membership().voters == [config.id] {
-            // There is nobody to wait for.
+            // The only voter need not wait for an election timeout.
             peer.node.campaign()?;
         }
         peer.keep_election_ticks();
         Ok(peer)
     }
 
-    /// One tick passed.
+    /// Advances Raft's timers by one tick.
     pub fn tick(&mut self) {
         if self.may_campaign() || self.is_leader() {
             self.node.tick();
@@ -241,8 +241,8 @@ impl Peer {
         self.keep_election_ticks();
     }
 
-    /// A message of another member arrived. Nonsense is refused and changes nothing. The sender may be unknown: a member that
-    /// is behind does not know everybody yet.
+    /// Handles a message from another member. An invalid message is refused and changes nothing. The sender may be
+    /// unknown, because a member that is behind does not know all others yet.
     pub fn step(&mut self, message: wire::RaftMessage) -> Result<(), MessageError> {
         let mut message = convert::message_from_wire(message)?;
         let me = self.node.raft.id;
@@ -253,32 +253,32 @@ impl Peer {
             });
         }
         if message.get_msg_type() == MessageType::MsgHeartbeat {
-            // The leader remembers more than this member has only if its disk was lost; what is there must do.
+            // Clamps the leader's commit index, which exceeds this member's log only if its disk was lost.
             message.commit = message.commit.min(self.node.raft.raft_log.last_index());
         }
         if message.get_msg_type() == MessageType::MsgTimeoutNow && !self.may_campaign() {
-            // The leader that wanted to hand over goes on leading.
+            // Ignores the leadership transfer, so the current leader stays.
             return Ok(());
         }
-        // What the library drops without harm, it reports as an error: a message of an unknown member, for example.
+        // Errors are ignored: the library also reports harmless drops, such as a message from an unknown member.
         drop(self.node.step(message));
         self.keep_election_ticks();
         Ok(())
     }
 
-    /// A snapshot of the leader may be on its way to the disk. The library counts it as applied when it is there, and panics if
-    /// it is to campaign before: the entries that it wants to look through are gone.
+    /// False while a snapshot from the leader is being written to disk. The library counts it as applied only after
+    /// that, and panics if it campaigns earlier, because the entries that it wants to scan are gone.
     fn may_campaign(&self) -> bool {
         let mut unpersisted = self.unpersisted.iter();
         self.electable && unpersisted.all(|(_, snapshot)| snapshot.is_none())
     }
 
-    /// Whether it may be elected: one that cannot promise anything, for its disk hangs, only delays those who can.
+    /// Sets whether this member may campaign. With a hung disk it cannot persist a vote, and would delay others.
     pub fn set_electable(&mut self, electable: bool) {
         self.electable = electable;
     }
 
-    /// Neither leads nor wants to any more, and waits for another one that does.
+    /// Becomes a follower in the same term, and waits for another member to be elected.
     pub fn step_down(&mut self) {
         let term = self.node.raft.term;
         self.node.raft.become_follower(term, raft::INVALID_ID);
@@ -298,7 +298,7 @@ impl Peer {
             .map_err(|_| ProposeError::Busy)
     }
 
-    /// Appends a change of who is in the group. No changes: to leave a joint group. At most one change is under way.
+    /// Proposes a membership change. An empty list leaves a joint configuration. Only one change can be in progress.
     pub fn propose_membership(&mut self, changes: &[MemberChange]) -> Result<(), ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
@@ -312,23 +312,23 @@ impl Peer {
             .map_err(|_| ProposeError::Busy)
     }
 
-    /// A change of who is in the group may be in the log and is not applied.
+    /// Whether the log may contain a membership change that is not applied yet.
     pub fn membership_changes(&self) -> bool {
         self.node.raft.has_pending_conf()
     }
 
-    /// Who is in the group, as far as applied.
+    /// The group's membership according to the applied log entries.
     pub fn membership(&self) -> Membership {
         Membership::of(&self.node.raft.prs().conf().to_conf_state())
     }
 
-    /// Asks for the index at which reads that began before this call may be answered. Another member asks its leader; the
-    /// question or its answer may be lost. The context must be different from all that any member ever used.
+    /// Requests the index at which reads that began before this call may be answered. A follower asks its leader; the
+    /// request or its reply may be lost. The context must differ from all that any member has ever used.
     pub fn read_index(&mut self, context: Vec<u8>) {
         self.node.read_index(context);
     }
 
-    /// What is to be done, if anything is.
+    /// Returns Raft's pending work, if there is any.
     pub fn ready(&mut self) -> Result<Option<Ready>, PeerError> {
         if !self.node.has_ready() {
             return Ok(None);
@@ -356,7 +356,7 @@ impl Peer {
             self.last_hard_state = convert::hard_state_to_wire(hard_state);
         }
         if ready.must_sync() {
-            // A growing commit index alone is not worth a flush: it is found again by talking to the others.
+            // A higher commit index alone needs no flush: after a restart it is learned again from the other members.
             batch.hard_state = Some(self.last_hard_state);
         }
         let number = ready.number();
@@ -380,7 +380,7 @@ impl Peer {
         Ok(Some(out))
     }
 
-    /// Everything up to the ready value of this number is on disk.
+    /// Notes that the batches of all `Ready` values up to this number are on disk.
     pub fn persisted(&mut self, number: u64) {
         let mut snapshot_index = None;
         while let Some((first, snapshot)) = self.unpersisted.front() {
@@ -403,7 +403,7 @@ impl Peer {
         self.keep_election_ticks();
     }
 
-    /// Messages that wait for the next ready value.
+    /// The number of messages that wait for the next `Ready`.
     #[cfg(test)]
     pub(crate) fn unsent(&self) -> usize {
         self.node.raft.msgs.len()
@@ -417,7 +417,7 @@ impl Peer {
                 EntryType::EntryNormal => Content::Command(entry.data.to_vec()),
                 _ => {
                     let change = convert::membership_change(&convert::changes_of(&entry));
-                    // A change that does not fit, the library refuses on every member alike.
+                    // The library rejects an invalid membership change in the same way on every member.
                     match self.node.apply_conf_change(&change) {
                         Ok(conf) => {
                             self.step_down_if_left_out();
@@ -434,8 +434,8 @@ impl Peer {
         Ok(committed)
     }
 
-    /// A leader that a change has left out of the group keeps no progress of its own, and the library panics when it confirms a
-    /// write: it must not lead for a moment longer. Those who stay elect another one.
+    /// Steps down at once if a membership change has removed this leader. The library no longer tracks its progress,
+    /// and would panic when it confirms a write. The remaining members elect a new leader.
     fn step_down_if_left_out(&mut self) {
         let me = self.node.raft.id;
         if self.is_leader() && self.node.raft.prs().get(me).is_none() {
@@ -443,8 +443,8 @@ impl Peer {
         }
     }
 
-    /// Keeps a snapshot of the state at the applied index on disk, and of the log the entries after `keep_after`, or fewer
-    /// where they take more than `tail_bytes_max`. Returns what to persist.
+    /// Takes a snapshot at the applied index, and keeps only the log entries after `keep_after`, or fewer if they take
+    /// more than `tail_bytes_max`. Returns the batch to persist.
     pub fn compact(&mut self, state: Vec<u8>, keep_after: u64, tail_bytes_max: u64) -> Batch {
         let index = self.node.raft.raft_log.applied();
         let conf_state = self.node.raft.prs().conf().to_conf_state();
@@ -461,7 +461,7 @@ impl Peer {
         }
     }
 
-    /// A member is too far behind for the log: [`Peer::offer_snapshot`] is waited for.
+    /// Whether a member is too far behind for the log, so that the caller should call [`Peer::offer_snapshot`].
     pub fn wants_snapshot(&self) -> bool {
         self.is_leader() && self.node.store().wants_snapshot()
     }
@@ -476,7 +476,7 @@ impl Peer {
         self.snapshot_idle_ticks = 0;
     }
 
-    /// The snapshot that was sent to this member arrived, or will not.
+    /// Reports whether the snapshot that was sent to member `id` has arrived or has failed.
     pub fn snapshot_sent(&mut self, id: u64, arrived: bool) {
         let status = match arrived {
             true => SnapshotStatus::Finish,
@@ -486,12 +486,12 @@ impl Peer {
         self.node.report_snapshot(id, status);
     }
 
-    /// A snapshot is still on its way to this member: that it does not answer means nothing.
+    /// Resets the reply timeout for member `id`, because its snapshot is still being transferred.
     pub fn snapshot_goes_on(&mut self, id: u64) {
         self.snapshot_ticks.remove(&id);
     }
 
-    /// Hands leadership to this voter, or to the one that is furthest. Returns to whom, if there is anybody.
+    /// Transfers leadership to this voter, or to the most up-to-date one. Returns the chosen voter, if there is one.
     pub fn transfer_leadership(&mut self, to: Option<u64>) -> Option<u64> {
         let me = self.node.raft.id;
         let voters = self.membership().voters;
@@ -504,7 +504,7 @@ impl Peer {
         Some(to)
     }
 
-    /// A message to that member could not be sent.
+    /// Reports that a message to member `id` could not be sent.
     pub fn unreachable(&mut self, id: u64) {
         self.node.report_unreachable(id);
     }
@@ -521,12 +521,12 @@ impl Peer {
         self.role() == Role::Leader
     }
 
-    /// Leads, and has applied an entry of its own term: knows everything that was ever committed.
+    /// Whether this member leads and has applied an entry of its own term, and so has all earlier committed entries.
     pub fn leads(&self) -> bool {
         self.is_leader() && self.node.raft.apply_to_current_term()
     }
 
-    /// The leader as far as known.
+    /// The leader's id, if this member knows it.
     pub fn leader_id(&self) -> Option<u64> {
         Some(self.node.raft.leader_id).filter(|id| *id != raft::INVALID_ID)
     }
@@ -544,12 +544,12 @@ impl Peer {
         self.node.store().start().index
     }
 
-    /// Bytes of the log in memory, about.
+    /// The approximate size of the log in memory, in bytes.
     pub fn log_bytes(&self) -> u64 {
         self.node.store().bytes()
     }
 
-    /// What is known of each member, in order of their ids; empty where it does not lead.
+    /// Each member's replication progress, ordered by id. Empty unless this member is the leader.
     pub fn progress(&self) -> Vec<MemberProgress> {
         if !self.is_leader() {
             return Vec::new();
@@ -566,8 +566,8 @@ impl Peer {
         progress
     }
 
-    /// The library draws election time-outs at random whenever it resets: put ours in their place. A new one is drawn only
-    /// when term or role changed, so that it does not matter what the library drew.
+    /// Overwrites the election timeout that the library draws at random on each reset with our seeded one. A new one is
+    /// drawn only when the term or role has changed, so the library's value never matters.
     fn keep_election_ticks(&mut self) {
         let now = (self.node.raft.term, self.node.raft.state);
         if now != self.drawn_for {

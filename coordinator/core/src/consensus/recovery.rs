@@ -22,15 +22,15 @@ use crate::{
     },
 };
 
-/// Log indexes per second since 1970: no group ever writes that fast, so the index of this moment is above all that a group has
-/// used before this moment, also one that itself began so. Below 2^53 for centuries, so that it is exact in JSON.
+/// A restored group starts at this many log indexes per second since 1970. No group writes that fast, so the index is
+/// above any used before, even by another restored group. It stays below 2^53, and exact in JSON, for centuries.
 const INDEXES_PER_SECOND: u64 = 1 << 20;
-/// Numbers of events and schema changes that may have been used since the copy was made.
+/// How many event and schema change numbers are skipped, as they may have been used since the copy was made.
 const NUMBERS: u64 = 1 << 20;
-/// How far clocks may disagree.
+/// The tolerated clock skew between hosts.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
-/// Why a state cannot begin a group here and now.
+/// Why a saved state cannot be used to start a new group on this host now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     #[error(
@@ -39,18 +39,18 @@ pub enum RestoreError {
     Clock { behind_ms: u64 },
 }
 
-/// The state of a group of which `me` is the only member.
+/// Builds the initial state of a new group of which `me` is the only member.
 ///
-/// All other coordinators are forgotten, and their ids are not used again; new ones are added. The group has an id of its own, above
-/// the old one's: who has heard of it listens to the old group no more. Every replica set begins a new epoch before anything else
-/// happens to it.
+/// All other coordinators are removed, and their ids are not reused; new ones must be added. The group gets a new id,
+/// higher than the old one, and any process that has seen it ignores the old group. Every replica set starts a new
+/// epoch before anything else happens to it.
 pub fn restored(
     old: State,
     me: Coordinator,
     why: &str,
     unix_ms: u64,
 ) -> Result<State, RestoreError> {
-    // An earlier one may be of a leader whose clock was ahead.
+    // Only the last event is checked: an earlier one may come from a leader whose clock was ahead.
     let newest = old.events.iter().next_back();
     let newest_ms = newest.map(|(_, event)| event.time_unix_ms);
     let behind_ms = newest_ms.unwrap_or(0).saturating_sub(unix_ms);
@@ -79,7 +79,7 @@ pub fn restored(
             RecordValue::Restore(it) => RecordValue::Restore(backup::interrupted(it)),
             value => value,
         };
-        // Generations are made of revisions, and an agent refuses an older one.
+        // Every record gets the new revision, because generations derive from revisions and agents refuse older ones.
         state.put(Revision(index), value);
     }
     state.put(Revision(index), RecordValue::Coordinator(me));
@@ -91,13 +91,13 @@ pub fn restored(
         message,
         evidence: Vec::new(),
     };
-    // The next command trims what is too much.
+    // If the event log is now too long, the next command trims it.
     state.events.push(state.next_event, event);
     state.next_event += 1;
     Ok(state)
 }
 
-/// A replica set of which it is not known who is primary and who acknowledges: any of its tablets.
+/// Resets a replica set's record to say that any of its tablets may be the primary or an acker.
 fn unknown(state: &State, set: ReplicaSet) -> ReplicaSet {
     let promotable = state
         .tablets_of(&set.name)
@@ -108,7 +108,7 @@ fn unknown(state: &State, set: ReplicaSet) -> ReplicaSet {
         Phase::Revoking { previous, .. } => Some(previous.clone()),
         _ => set.primary.clone(),
     };
-    // Where no tablet was registered there is nothing to find out.
+    // A replica set without registered tablets needs no recovery.
     let Some(previous) = former.or_else(|| everybody.first().cloned()) else {
         return set;
     };
@@ -120,20 +120,20 @@ fn unknown(state: &State, set: ReplicaSet) -> ReplicaSet {
         primary: None,
         ackers: everybody,
         restart_after: None,
-        // All of them count, whoever may connect.
+        // Every tablet counts as a possible acker, even one that was locked out.
         locked_out: BTreeSet::new(),
         writer: None,
-        // Others may have been primary since, and whoever followed them may do so still.
+        // The history is incomplete: other tablets may have been primary since, and may still have replicas.
         history: Vec::new(),
         ..set.without_steps()
     }
 }
 
-/// A raft entry that carries a command; others change the group, or nothing.
+/// The type of a Raft entry that carries a command. Other entries change the membership, or nothing.
 const NORMAL_ENTRY: u32 = 0;
 
-/// The state after everything that a member has stored, also what it does not know to be committed: a survivor of a lost majority
-/// cannot ask, and what was acknowledged to anybody may be among it.
+/// The state after applying all stored entries, including those not known to be committed. The survivor of a lost
+/// majority cannot find that out, and they may include acknowledged writes.
 pub fn replayed(stored: &Stored) -> Result<State, CodecError> {
     let mut state = match &stored.snapshot {
         Some(snapshot) => codec::decode_state(&snapshot.data)?,
@@ -145,7 +145,7 @@ pub fn replayed(stored: &Stored) -> Result<State, CodecError> {
         }
         if entry.entry_type == NORMAL_ENTRY && !entry.data.is_empty() {
             let command = codec::decode_command(&entry.data)?;
-            // A refused command has no effect here as it had none when it was applied.
+            // A refused command has no effect here, just as when it was first applied.
             let _ = apply(&mut state, entry.index, &command);
         } else {
             state.applied = entry.index;

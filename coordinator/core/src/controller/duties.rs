@@ -27,19 +27,19 @@ use crate::{
 /// Why a leader looks at a replica set now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Occasion {
-    /// The set's turn has come in the rounds.
+    /// A tick has selected this replica set for its periodic check.
     Turn,
-    /// One of its tablets has reported.
+    /// One of the replica set's tablets has reported.
     Report {
         has_schema_results: bool,
         has_workflows: bool,
     },
-    /// A record that concerns it has changed.
+    /// A record that concerns the replica set has changed.
     Commit,
 }
 
 impl Core {
-    /// The list of duties.
+    /// Runs the leader's duties for one replica set that are due on this occasion.
     pub(crate) fn do_duties(
         &mut self,
         now: Now,
@@ -68,12 +68,12 @@ impl Core {
         }
     }
 
-    /// What decisions about the backups of a replica set look at; None where it is not backed up.
+    /// The context for decisions about a replica set's backups. None if it is not backed up.
     pub fn backups(&self, set: &ReplicaSetName, now: Now) -> Option<backup::BackupContext<'_>> {
         backup::BackupContext::of(&self.state, &self.members, &self.health, set, now)
     }
 
-    /// What an operator's request about backups is checked against.
+    /// The context in which an operator's request about backups is validated.
     pub fn desk(&self, now: Now) -> LeaderView<'_> {
         LeaderView {
             state: &self.state,
@@ -87,7 +87,7 @@ impl Core {
         let Some(scene) = self.backups(set, now) else {
             return;
         };
-        // One proposal at a time for each store: the limits on backups at once span its replica sets.
+        // One proposal at a time for each store, because the limit on concurrent backups spans its replica sets.
         let key = RecordKey::Store(scene.policy.store.clone());
         if !self.proposals.contains_key(&key)
             && let Some(commit) = backup::decide(&scene)
@@ -96,7 +96,7 @@ impl Core {
         }
     }
 
-    /// Registers the sender of a report and puts its news into the audit. False where its reports are refused.
+    /// Registers the sender of a report, and audits what is new in it. Returns false if its reports are refused.
     pub(crate) fn admit(&mut self, now: Now, report: &Report, effects: &mut Vec<Effect>) -> bool {
         let alias = &report.tablet.alias;
         if let Some(why) = backup::of_older_lineage(&self.state, report) {
@@ -182,7 +182,7 @@ impl Core {
         }
     }
 
-    /// A workflow may span replica sets, so this is also done once with each tick.
+    /// Advances the unfinished workflows. A workflow may span replica sets, so this also runs once per tick.
     pub(crate) fn steer_workflows(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let unfinished = self
             .state

@@ -7,25 +7,25 @@ use std::{collections::BTreeSet, ops::Bound};
 
 use vt_proto::ids::ReplicaSetName;
 
-/// Sets looked at by one tick because something of them waits: more than this at once is a failure of many, and then each is
-/// looked at by every n-th tick.
+/// The most watched replica sets that one tick checks. More occur only in a mass failure, and are then checked in turn
+/// over several ticks.
 pub const WATCHED_PER_TICK_MAX: usize = 512;
-/// Within so many ticks every replica set is looked at, whatever is known of it.
+/// Every replica set, watched or not, is checked within this many ticks.
 pub const ROUND_TICKS: usize = 20;
-/// And at least so many of them by each tick.
+/// The minimum number of replica sets that each tick checks in rotation.
 pub const SLICE_MIN: usize = 32;
 
-/// Whose turn it is.
+/// Tracks which replica sets the next tick checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rounds {
     watched: BTreeSet<ReplicaSetName>,
-    /// Where the last ticks ended.
+    /// The last watched replica set that the previous tick checked.
     watched_up_to: Option<ReplicaSetName>,
     all_up_to: Option<ReplicaSetName>,
 }
 
 impl Rounds {
-    /// Looks at this set with the ticks, or only in its turn.
+    /// Sets whether this replica set is checked at every tick, or only in the slower rotation.
     pub fn watch(&mut self, set: &ReplicaSetName, is_watched: bool) {
         if !is_watched {
             self.watched.remove(set);
@@ -34,12 +34,12 @@ impl Rounds {
         }
     }
 
-    /// Those that time alone may change.
+    /// The watched replica sets, for which the passing of time alone may trigger a decision.
     pub fn watched(&self) -> impl Iterator<Item = &ReplicaSetName> {
         self.watched.iter()
     }
 
-    /// Whom this tick looks at; `all` is every replica set in order from a name on.
+    /// The replica sets that this tick checks. `all` lists all `count` replica sets in order, from a given name on.
     pub fn turn<'a, I>(
         &mut self,
         count: usize,
@@ -66,7 +66,7 @@ impl Rounds {
     }
 }
 
-/// Takes the next names after where the last turn ended, and from the start when the end is reached. Returns the last one.
+/// Adds the `count` names after `up_to` to `turn`, wrapping around at the end. Returns the last one added.
 fn next<'a, I>(
     turn: &mut BTreeSet<ReplicaSetName>,
     up_to: &Option<ReplicaSetName>,
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn few_are_looked_at_by_every_tick_and_many_within_a_round() {
+    fn few_replica_sets_are_checked_every_tick_and_many_within_one_round() {
         for (count, ticks) in [
             (0, 1),
             (1, 1),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_watched_is_looked_at_at_once_also_when_it_is_much() {
+    fn watched_replica_sets_are_checked_at_once_or_within_a_few_ticks_if_there_are_many() {
         for (watched, ticks) in [(1, 1), (WATCHED_PER_TICK_MAX, 1), (3_000, 6)] {
             let all: BTreeSet<_> = (0..5_000).map(name).collect();
             let mut rounds = Rounds::default();

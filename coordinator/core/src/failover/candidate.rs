@@ -14,13 +14,13 @@ use super::{Situation, departure::departure, engines::lacking, restored};
 use crate::failover::durability;
 use crate::log::format;
 
-/// The operator's way out where an answer is waited for that will never come.
+/// Advice for the operator when a failover waits for a tablet that may never answer.
 pub const OR_GIVE_UP: &str = "; if a tablet is permanently lost and its host is off or wiped, run `vtctl tablet delete ALIAS --accept-loss`";
 
-/// A tablet that is silent for longer is more than late.
+/// A tablet that has not reported for longer than this may be gone for good.
 const GONE_MS: u64 = 3_000;
 
-/// [`OR_GIVE_UP`] if one of the awaited tablets may be gone for good. Nobody is advised to accept a loss for one that is only slow or new.
+/// [`OR_GIVE_UP`] if an awaited tablet may be gone for good. Accepting a loss is not advised for a slow or new tablet.
 pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'static str {
     let has_lost_data = |report: &Report| {
         let is_held = matches!(report.mysqld, MysqldState::Held { .. });
@@ -36,36 +36,36 @@ pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'stat
     }
 }
 
-/// Whether this report says that the IO thread was stopped under the promise of the record's epoch, or a later one.
+/// Whether the report says that the IO thread was stopped under a promise for the record's epoch or a later one.
 ///
-/// It stays true although the report grows old: the promise is on disk and the thread is not started again below it.
+/// This holds even for an old report: the promise is on disk, and the thread is never restarted for a lower epoch.
 pub fn is_revoked(situation: &Situation<'_>, report: &Report) -> bool {
     let epoch = situation.record().epoch;
     report.promised >= epoch && report.revoked.is_some_and(|revoked| revoked >= epoch)
 }
 
-/// So many transactions are applied in about the time after which a primary is found missing again.
+/// A backlog of this many transactions is long: applying it takes about as long as detecting another failure.
 const BACKLOG_LONG: u64 = 10_000;
-/// After so long in the same phase whoever can go on shall, be it the primary that was deposed: others may never apply what they have.
+/// How long a failover prefers other tablets to the deposed primary. It is limited because they may never catch up.
 pub const OTHERS_FIRST_MS: u64 = 2_000;
 
-/// A tablet that has everything, and how far it has applied it.
+/// A tablet that has received all required transactions, and the facts by which it is ranked for promotion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub alias: TabletAlias,
-    /// Transactions that are received and not applied.
+    /// The number of transactions that the tablet has received but not applied.
     pub backlog: u64,
-    /// A check has found wrong rows there, which would become the truth: the last choice.
+    /// A check has found wrong rows on the tablet. Promotion would spread them, so it is the last choice.
     differs: bool,
-    /// Its host is to be maintained: others come first, however long another has to apply.
+    /// The tablet's host is drained for maintenance, so others are preferred, however large their backlog.
     drained: bool,
-    /// Another tablet runs an older MySQL, and may stop at what this one writes.
+    /// Another tablet runs an older MySQL version, and may fail to replicate from this one.
     newer: bool,
-    /// It is the primary that was deposed a moment ago. Whatever made it lose its ackers or its coordinators may come again: it goes on
-    /// only where all others have long to apply.
+    /// The tablet is the primary that was just deposed. Whatever cut it off from its ackers or coordinators may recur,
+    /// so it is chosen only if all others have a long backlog.
     deposed: bool,
     preference: (bool, bool, bool),
-    /// As many as must acknowledge do not answer now, where the policy wants them in other cells.
+    /// Too few tablets are running that the durability policy allows to acknowledge this one's writes.
     lonely: bool,
 }
 
@@ -127,8 +127,8 @@ pub fn candidates(
     found
 }
 
-/// The tablets besides the present primary that run an older MySQL than this one. They could not follow whatever it writes; the present
-/// primary is the last to be upgraded, and is about to be.
+/// The tablets that run an older MySQL than `candidate`, and so may fail to replicate from it. The current primary is
+/// left out, because it is the last to be upgraded and is about to be.
 pub fn older<'a>(
     situation: &Situation<'a>,
     primary: &TabletAlias,
@@ -148,12 +148,12 @@ pub fn has_differing_rows(situation: &Situation<'_>, alias: &TabletAlias) -> boo
         .is_some_and(|it| !it.differing_tables.is_empty())
 }
 
-/// Whether others are to come before this tablet, because it was primary a moment ago.
+/// Whether this tablet was the primary until a moment ago, so that others are preferred.
 fn is_deposed(situation: &Situation<'_>, previous: &TabletAlias, alias: &TabletAlias) -> bool {
     alias == previous && situation.phase_age_ms() < OTHERS_FIRST_MS
 }
 
-/// Who comes before the primary that was deposed a moment ago or a tablet with wrong rows, and has not answered to the epoch yet.
+/// A tablet to wait for, which has not reported in this epoch yet, if `best` was just deposed or has wrong rows.
 pub fn awaited<'a>(
     situation: &Situation<'a>,
     previous: &TabletAlias,
@@ -180,7 +180,7 @@ pub fn awaited<'a>(
         .flatten()
 }
 
-/// Whether too few tablets run that may acknowledge its writes: it would open when they are back, or have the data that they need.
+/// Whether too few tablets that may acknowledge the candidate's writes are running with data, so it could not open yet.
 pub fn is_lonely(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
     let durability = situation.record().durability;
     let runs = |report: &Report| position(report).is_some() && !report.awaits_copy;
@@ -189,7 +189,7 @@ pub fn is_lonely(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
     running.count() < durability.acks() as usize
 }
 
-/// The sets of a tablet whose mysqld answers.
+/// The GTID sets in a report, if the tablet's mysqld is running.
 pub fn position(report: &Report) -> Option<&GtidPosition> {
     if report.mysqld != MysqldState::Running {
         return None;
@@ -197,7 +197,7 @@ pub fn position(report: &Report) -> Option<&GtidPosition> {
     report.gtid.as_ref()
 }
 
-/// The error that applying has stopped on while there is something to apply: this tablet may never have all that it received.
+/// The error that has stopped the applier while it has a backlog. Such a tablet may never apply all that it received.
 pub fn cannot_apply(report: &Report) -> Option<&str> {
     let replication = report.replication.as_ref()?;
     let gtid = report.gtid.as_ref()?;
@@ -205,12 +205,12 @@ pub fn cannot_apply(report: &Report) -> Option<&str> {
     replication.applier_error.as_deref().filter(|_| has_backlog)
 }
 
-/// What a tablet that has stopped received of the one history: without what it wrote itself past its primary, and without transactions
-/// of older epochs that nobody kept.
+/// The GTIDs that a stopped tablet has received, without its errant transactions and without those of older epochs that
+/// were discarded.
 ///
-/// Whoever received anything of the record's last open epoch has reached that epoch's primary last: nobody gets another source, or
-/// loses the one it has, before the next epoch is established. Where a tablet has reached nobody, because that primary has moved to another
-/// address or because it was copied since, the primary's own word tells who it is.
+/// A tablet that received anything in the last open epoch still has that epoch's primary as its source: no source
+/// changes before the next epoch is established. If it has no source UUID, because that primary changed its address or
+/// the tablet was cloned since, the UUID that the primary itself reported is used.
 pub fn received(situation: &Situation<'_>, report: &Report) -> Option<GtidSet> {
     let gtid = report.gtid.as_ref()?;
     let replication = report.replication.as_ref();
@@ -221,7 +221,7 @@ pub fn received(situation: &Situation<'_>, report: &Report) -> Option<GtidSet> {
     Some(gtid.received.subtract(&own).subtract(&beyond))
 }
 
-/// The server of the record's primary, or of the one that is revoked. Where the record does not name it, as it said last.
+/// The server UUID of the current or revoked primary: from the record, or else from that primary's last report.
 fn writer<'a>(situation: &Situation<'a>) -> Option<&'a str> {
     let record = situation.record();
     let writer = match &record.phase {
@@ -232,14 +232,14 @@ fn writer<'a>(situation: &Situation<'a>) -> Option<&'a str> {
     record.writer.as_deref().or_else(said)
 }
 
-/// The server of a tablet that becomes primary, for the record: after its death nobody may be left who knows it.
+/// The server UUID of a new primary, to store in the record: after its death no other server may know it.
 pub fn writer_to_be(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let is_known = situation.state.format >= format::WRITERS;
     let report = situation.last_report(primary).filter(|_| is_known)?;
     report.server_uuid.clone()
 }
 
-/// What an acker has written itself, past its primary: whatever it wrote as a primary and was kept is in the start of the epoch.
+/// An acker's errant transactions: its own GTIDs, except those in the epoch's start set, which it wrote as a primary.
 pub fn errant(situation: &Situation<'_>, report: &Report) -> GtidSet {
     match (&report.gtid, &report.server_uuid) {
         (Some(gtid), Some(own)) => {
@@ -250,7 +250,7 @@ pub fn errant(situation: &Situation<'_>, report: &Report) -> GtidSet {
     }
 }
 
-/// Transactions of older epochs that nobody kept, in a tablet that replicates from `primary`. Where that is not known there are none.
+/// The discarded transactions of older epochs that a replica of `primary` has. Empty if its source is not known.
 pub fn unkept(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> GtidSet {
     let source = situation.state.tablets.get(primary);
     let connected = report.replication.as_ref().filter(|replication| {
@@ -263,10 +263,10 @@ pub fn unkept(situation: &Situation<'_>, primary: &TabletAlias, report: &Report)
     }
 }
 
-/// What is neither in the start of the record's last open epoch nor by its only writer, the server that this tablet reached last.
+/// The received GTIDs that are neither in the last open epoch's start set nor from its primary, the server `reached`.
 fn beyond(situation: &Situation<'_>, gtid: &GtidPosition, reached: Option<&str>) -> GtidSet {
     let record = situation.record();
-    // What a set held before its first epoch is in the start of none.
+    // Data from before the replica set's first epoch is in no epoch's start set, so nothing counts as discarded.
     if record.history.is_empty() {
         return GtidSet::new();
     }
@@ -277,7 +277,7 @@ fn beyond(situation: &Situation<'_>, gtid: &GtidPosition, reached: Option<&str>)
     }
 }
 
-/// Whether a former primary is fenced in the record's epoch with its data readable.
+/// Whether a former primary is fenced in the record's epoch and its mysqld is running, so that its data can be read.
 pub fn is_fenced_alive(situation: &Situation<'_>, report: &Report) -> bool {
     let epoch = situation.record().epoch;
     report.promised >= epoch
@@ -285,8 +285,8 @@ pub fn is_fenced_alive(situation: &Situation<'_>, report: &Report) -> bool {
         && report.mysqld == MysqldState::Running
 }
 
-/// The ackers of the epoch that `candidate` begins with `maximum`: those of the old one that stopped, and then as many others
-/// as the policy needs, the likeliest to be there first. Nothing if there are too few tablets.
+/// The ackers of the epoch that `candidate` begins with `maximum`: the old ackers that have stopped, then as many
+/// others as the policy needs, those most likely to be available first. None if there are too few tablets.
 pub fn ackers_after_failover(
     situation: &Situation<'_>,
     candidate: &TabletAlias,
@@ -294,7 +294,7 @@ pub fn ackers_after_failover(
     maximum: &GtidSet,
 ) -> Option<BTreeSet<TabletAlias>> {
     let record = situation.record();
-    // Of a restored set all tablets count as ackers of the epoch before; no more of them stay than a set has otherwise.
+    // After a topology restore all tablets count as old ackers, so only the usual number of them is kept.
     let most = match restored::is_restored(record, previous) {
         true => durability::ackers_wanted(record.durability.acks()),
         false => usize::MAX,
@@ -317,7 +317,7 @@ pub fn ackers_after_failover(
         .cloned()
         .collect();
     if candidate == previous || restored::is_restored(record, previous) {
-        // It may have been primary of the epoch before, whose ackers go on until they hear that it is over.
+        // The candidate may be the old primary, whose ackers keep acknowledging until they learn of the new epoch.
         let heard_nothing = |alias: &&TabletAlias| *alias != candidate && !stopped(alias);
         ackers.extend(record.ackers.iter().filter(heard_nothing).cloned());
     }
@@ -330,7 +330,7 @@ pub fn ackers_after_failover(
     fill(situation, candidate, ackers, spare)
 }
 
-/// Tablets whose acknowledgements the policy wants for writes of `candidate`.
+/// The tablets that the durability policy allows to acknowledge the writes of `candidate`.
 fn may_acknowledge<'a>(
     situation: &Situation<'a>,
     candidate: &TabletAlias,
@@ -342,8 +342,8 @@ fn may_acknowledge<'a>(
         .filter(move |alias| *alias != candidate && durability.allows(candidate, alias))
 }
 
-/// The ackers after a planned switchover: those that were, without the new primary and whom the policy does not want for it; the old
-/// primary only if it takes it.
+/// The ackers after a switchover: the current ones, without the new primary and those that the policy excludes for it.
+/// The old primary is added only if more are needed.
 pub fn ackers_after_switchover(
     situation: &Situation<'_>,
     candidate: &TabletAlias,
@@ -358,12 +358,12 @@ pub fn ackers_after_switchover(
     fill(situation, candidate, ackers, spare)
 }
 
-/// Tablets that may acknowledge writes of `candidate` since an earlier epoch of which it was primary: nothing says that they have heard
-/// of a later one. They acknowledge whatever it writes in the new epoch too, so they count among those who must be asked.
+/// Tablets that may still replicate from `candidate` since an earlier epoch in which it was primary. They would
+/// acknowledge its writes in the new epoch too, so they must count as ackers.
 fn lingering(situation: &Situation<'_>, candidate: &TabletAlias) -> BTreeSet<TabletAlias> {
     let history = &situation.record().history;
     let oldest = history.first().map(|finished| finished.epoch);
-    // What the history has forgotten may have been its epoch too.
+    // The candidate may also have been primary in an epoch that was dropped from the history.
     let forgotten = oldest.filter(|oldest| *oldest > Epoch::ZERO.next());
     let own = history.iter().rev().find(|it| it.primary == *candidate);
     let Some(latest) = own.map(|it| it.epoch).or(forgotten) else {
@@ -382,8 +382,8 @@ fn lingering(situation: &Situation<'_>, candidate: &TabletAlias) -> BTreeSet<Tab
         .collect()
 }
 
-/// Whether a tablet has heard of an epoch after `latest`, the last one of `candidate`, and does not follow it any more. The promise
-/// alone says nothing of a mysqld that hangs: it goes on with its old source when it wakes.
+/// Whether a tablet knows an epoch after `latest`, the candidate's last one, and no longer replicates from it. The
+/// promise alone is not enough: a hung mysqld continues with its old source when it resumes.
 fn has_left(
     situation: &Situation<'_>,
     report: &Report,
@@ -394,7 +394,7 @@ fn has_left(
     let server = situation.last_report(candidate);
     let server = server.and_then(|report| report.server_uuid.as_ref());
     let is_elsewhere = match &report.mysqld {
-        // The address that it follows may be an older one of the same server.
+        // The UUID is compared too, because the source address may be an older one of the same server.
         MysqldState::Running => report.replication.as_ref().is_none_or(|replication| {
             replication.io == ThreadState::Off
                 || (source.is_some_and(|source| source.value.mysql != replication.source)
@@ -407,8 +407,8 @@ fn has_left(
     report.promised > latest && (has_stopped || is_elsewhere)
 }
 
-/// As many more as the policy needs. Those it does not want count for nothing here, although nobody can keep them from acknowledging.
-/// Whoever answers comes first: a set with as many ackers as it needs, of which none is there, would not open.
+/// Adds ackers from `spare` until the policy has enough. Those that it excludes do not count, although they may still
+/// acknowledge. Responding tablets come first, because a primary whose ackers are all down could not open.
 fn fill<'a>(
     situation: &Situation<'_>,
     candidate: &TabletAlias,
@@ -438,7 +438,7 @@ fn fill<'a>(
     (count(&ackers, &|_| true) >= needed).then_some(ackers)
 }
 
-/// What the ackers that answer now have, or why a failover could not be finished with them.
+/// The transactions that the responding ackers have, or why a failover could not be finished with them.
 pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
     let record = situation.record();
     let (ackers, acks) = (record.ackers.len(), record.durability.acks());
@@ -477,7 +477,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
         let position = report.and_then(position);
         position.is_some_and(|position| position.received == *wanted)
     };
-    // None of them has anything of the epoch, then, and whoever has its start may begin the next one.
+    // No acker has a transaction of this epoch then, so any tablet with the epoch's start set may be promoted.
     let start = &record.start_gtid;
     let is_spare = |tablet: &Tablet| {
         Some(&tablet.alias) != record.primary.as_ref() && has_exactly(&tablet.alias, start)
@@ -507,7 +507,7 @@ pub fn prospect(situation: &Situation<'_>) -> Result<GtidSet, String> {
     Ok(maximum)
 }
 
-/// What keeps an acker from being promoted that has everything, as the end of a sentence.
+/// Why an acker that has all transactions cannot be promoted, worded as the end of a sentence.
 fn hindrance(situation: &Situation<'_>) -> String {
     let mut ackers = situation.record().ackers.iter();
     let found = ackers.find_map(|acker| {

@@ -20,27 +20,27 @@ use crate::{
     health::{OWN_STALL_MS, SILENCE_MS},
 };
 
-/// What happens when the evidence is there.
+/// How Vitrail responds when it has the evidence for a failure class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Something is done without anybody being asked.
+    /// Vitrail acts automatically.
     Acts,
-    /// It is shown, in `blocked` or by a metric, and people act.
+    /// The failure is reported, in `blocked` or by a metric, and an operator must act.
     Shown,
-    /// Neither.
+    /// The failure is not detected.
     NotNoticed,
 }
 
-/// One class.
+/// One class of failure, with its evidence, response and time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Its name in the research that this follows; none for what only other tools know.
+    /// The class's id, such as `F1`, in the research behind this list. Empty if known only from other tools.
     pub number: &'static str,
     pub name: &'static str,
     pub evidence: &'static str,
     pub answer: Answer,
     pub action: &'static str,
-    /// With `{}` for each of `bounds_ms`.
+    /// The time limit as text, with `{}` for each number in `bounds_ms`.
     pub bound: &'static str,
     pub bounds_ms: &'static [u64],
 }
@@ -61,7 +61,7 @@ macro_rules! class {
     };
 }
 
-/// Every class, in the order of the research.
+/// All failure classes, in the order of their ids.
 pub const CLASSES: &[Class] = &[
     class!(
         "F1",
@@ -376,7 +376,7 @@ pub const CLASSES: &[Class] = &[
     ),
 ];
 
-/// The bound with its numbers.
+/// The class's time limit as text, with its numbers filled in.
 fn bound(class: &Class) -> String {
     let numbers = class.bounds_ms.iter();
     numbers.fold(class.bound.to_owned(), |text, ms| {
@@ -384,7 +384,7 @@ fn bound(class: &Class) -> String {
     })
 }
 
-/// The table for people, as Markdown.
+/// The table of failure classes for the manual, as Markdown.
 pub fn as_markdown() -> String {
     let mut text = String::from(
         "| class | failure | evidence | answer | action | bound |\n|---|---|---|---|---|---|\n",
@@ -412,7 +412,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_class_of_the_research_has_its_row() {
+    fn failure_classes_f1_to_f23_are_all_listed_in_order() {
         let numbered: Vec<&str> = CLASSES
             .iter()
             .map(|class| class.number)
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_has_its_place() {
+    fn each_class_has_one_placeholder_for_each_of_its_time_limits() {
         for class in CLASSES {
             let places = class.bound.matches("{}").count();
             assert_eq!(places, class.bounds_ms.len(), "{}", class.name);

@@ -14,10 +14,10 @@ use vt_proto::{
 use super::{Situation, Verdict, leaving, table::Trigger};
 use crate::health::receives;
 
-/// Commits wait for so long, and nobody who could acknowledge is there: longer than a restart of ackers.
+/// How long commits must have waited, with too few ackers, before the restart. Longer than a restart of the ackers.
 pub const WAITING_MS: u64 = 30_000;
 
-/// Lets the copy begin, if it is what keeps writes from going on.
+/// Restarts the primary's mysqld if its waiting commits block the clone that would let writes continue.
 pub fn free_donor(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let record = situation.record();
     let (Some(report), Some(waiting_ms)) =
@@ -63,7 +63,7 @@ fn waiting_ms(situation: &Situation<'_>, primary: &TabletAlias) -> Option<u64> {
     let health = situation.health.get(primary)?;
     let record = situation.record();
     match record.phase {
-        // Its first row, which an agent writes at once only where nothing was started in place.
+        // The waiting commit is the new primary's first write, made at once unless mysqld was restarted in place.
         Phase::Establishing => {
             let waits = record.restart_after.is_none() && is_open_for_its_agent(&health.report);
             waits.then(|| situation.phase_age_ms())

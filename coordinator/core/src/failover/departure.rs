@@ -6,12 +6,12 @@ use vt_proto::ids::TabletAlias;
 
 use super::Situation;
 
-/// Why a tablet is not to be primary.
+/// Why a tablet should not be the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
     /// Its host is to be maintained.
     Drained,
-    /// Its guard was told to end mysqld, and waits for some seconds.
+    /// The tablet's guard was told to stop mysqld, and waits a few seconds first.
     Stopping,
 }
 
@@ -24,7 +24,7 @@ impl fmt::Display for Departure {
     }
 }
 
-/// Whether a tablet is not to be primary, and why.
+/// The reason, if any, why this tablet should not be the primary.
 pub fn departure(situation: &Situation<'_>, alias: &TabletAlias) -> Option<Departure> {
     if situation.state.drains.contains_key(alias) {
         return Some(Departure::Drained);

@@ -13,15 +13,15 @@ use super::{
 };
 use crate::log::pending_schema::is_under_way;
 
-/// The hand-over of a drained primary, if somebody can take over.
+/// Starts a switchover away from a drained or stopping primary, if another tablet can take over.
 pub fn hand_over(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Verdict> {
     let why = departure(situation, primary)?;
     situation.answer(primary)?;
-    // It would be taken back, and writers would have waited for nothing.
+    // During a schema change the switchover would be rolled back, and writers would have waited for nothing.
     if changes_schema(situation, primary) {
         return None;
     }
-    // What was taken back is not tried again at once.
+    // A switchover that was rolled back is not retried at once.
     if situation.phase_age_ms() < pause_ms(situation, primary, why) {
         return None;
     }
@@ -40,18 +40,18 @@ fn changes_schema(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     report.is_some_and(|report| is_under_way(situation.state, &situation.record().name, report))
 }
 
-/// A record that is older than the order to drain was not changed by an attempt to follow it.
+/// The delay before a switchover attempt. Zero if the record is older than the drain, as no attempt was made yet.
 fn pause_ms(situation: &Situation<'_>, primary: &TabletAlias, why: Departure) -> u64 {
     let drain = situation.state.drains.get(primary);
     match drain.is_some_and(|drain| drain.revision > situation.set.revision) {
         true => 0,
-        // Nobody waits longer for it than a few tries take.
+        // The guard waits only a few seconds, so attempts follow each other quickly.
         false if why == Departure::Stopping => SWITCHOVER_MS,
         false => HANDOVER_PAUSE_MS,
     }
 }
 
-/// Why a drained primary stays, for people to read.
+/// A message for operators that says why a drained primary has not switched over.
 pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let why = departure(situation, primary)?;
     if changes_schema(situation, primary) {

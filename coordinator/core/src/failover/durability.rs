@@ -3,14 +3,14 @@
 
 use vt_proto::gtid::GtidSet;
 
-/// Durability of a replica set that registers itself: one acknowledgement behind each OK.
+/// The acknowledgements that each write needs in a replica set that was created by its tablets' registration.
 pub const ACKS_DEFAULT: u32 = 1;
 
-/// How many of `ackers` must answer: so many that each group of `acks` ackers has a member among them.
+/// How many of `ackers` must answer in a failover: enough that every group of `acks` ackers includes one of them.
 ///
-/// An OK needs `acks` of the ackers. With this many stopped, at most `acks - 1` could still acknowledge (revocation), and
-/// every group that ever acknowledged has met them (discovery). `given_up` more were ackers and answer never: what they acknowledged
-/// with one of the others is still found, so that only what they had alone is lost.
+/// A commit needs `acks` ackers. With this many stopped, at most `acks - 1` could still acknowledge (revocation), and
+/// one of them has each acknowledged write (discovery). `given_up` counts deleted ackers, which never answer. A write
+/// that they acknowledged together with another acker is still found; only writes that they alone had are lost.
 pub fn answers_needed(ackers: usize, given_up: u32, acks: u32) -> usize {
     let acks = acks as usize;
     assert!(
@@ -21,19 +21,19 @@ pub fn answers_needed(ackers: usize, given_up: u32, acks: u32) -> usize {
     of_all.min(ackers).max(1)
 }
 
-/// How many ackers are good: each above `acks` keeps writes going when one is lost, and each makes failover ask one more.
+/// The target number of ackers. Each one above `acks` tolerates one more loss, but a failover needs one more answer.
 pub fn ackers_wanted(acks: u32) -> usize {
     2 * acks as usize
 }
 
-/// Two GTID sets of which neither contains the other, although one history should have made both.
+/// Two GTID sets of which neither contains the other, although both should be prefixes of one history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diverged {
     pub one: GtidSet,
     pub other: GtidSet,
 }
 
-/// The largest of sets that must be prefixes of one history; of no sets, the empty one.
+/// The largest of GTID sets that must be prefixes of one history. Empty if there are no sets.
 pub fn maximum<'a>(sets: impl IntoIterator<Item = &'a GtidSet>) -> Result<GtidSet, Diverged> {
     let mut largest = GtidSet::new();
     for set in sets {
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_follow_the_table_of_quorums() {
+    fn answers_needed_is_correct_for_various_ackers_and_policies() {
         for (ackers, given_up, acks, needed) in [
             (1, 0, 1, 1),
             (2, 0, 1, 2),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_maximum_is_found_or_divergence_is_named() {
+    fn maximum_returns_the_largest_gtid_set_or_an_error_if_they_have_diverged() {
         const A: &str = "aaaaaaaa-1111-2222-3333-444444444444";
         let set = |text: &str| text.replace('A', A).parse::<GtidSet>().unwrap();
         let (short, long, tagged) = (set("A:1-3"), set("A:1-5"), set("A:1-2,A:tag:1"));

@@ -5,8 +5,8 @@ use vt_proto::ids::TabletAlias;
 
 use super::Situation;
 
-/// The tables whose rows a tablet lacks, while another of its replica set may have them: it must not become primary. Once whoever has them is
-/// given up for good, the rows are as well.
+/// The tables whose rows a tablet lacks while another tablet may have them; it must not become primary then. Once all
+/// tablets that may have the rows are deleted, the rows count as lost.
 pub fn lacking(situation: &Situation<'_>, alias: &TabletAlias) -> Option<String> {
     let report = situation.last_report(alias).filter(|it| it.lacks_rows)?;
     let may_have = |other: &TabletAlias| {

@@ -21,54 +21,54 @@ use super::{
 };
 use crate::health::SILENCE_MS;
 
-/// A mysqld whose agent has waited in vain for 1 s and then says so for this long is hung, if its ackers do not hear it either: a
-/// second question was not answered.
+/// How long the agent must report that mysqld has not answered within 1 s, which means that a second query failed too.
+/// mysqld then counts as hung, if its ackers have also lost contact.
 pub const UNRESPONSIVE_MS: u64 = 500;
-/// A primary that is not heard for so long and is not taken for dead is told to people.
+/// Operators are alerted about a primary that has not reported for this long but is not considered dead.
 const DOUBT_MS: u64 = 3_000;
-/// For so long it counts that an acker has lost the primary, while its agent is silent. TCP's pauses double between lost packets, so that on
-/// a link that flaps the two seldom fall silent at the same moment.
+/// How long an acker's loss of contact still counts while the primary's agent is silent. TCP doubles its retransmission
+/// delays, so on a flapping link the two signs seldom appear at the same moment.
 const MISSED_MS: u64 = 3_000;
-/// How long a restart in place may take before the exit counts again: a small crash recovery and some.
+/// How long a restart in place may take before the exit counts again: a short crash recovery plus a margin.
 pub const RESTART_PATIENCE_MS: u64 = 5_000;
 
-/// The same where no other could open.
+/// The time limit for a restart in place if no other tablet could accept writes as primary.
 const RECOVERY_MS_MAX: u64 = 3_600_000;
 
-/// For so long an excuse counts: a host without processor time to give, an acker that was just told whom to follow, a large transaction under way
-/// over a slow link. Then somebody else has to go on in any case.
+/// How long a known cause of delay postpones a failover: a host short of CPU time, an acker that was just given a new
+/// source, or a large transaction on a slow link. After that, the failover proceeds anyway.
 pub const EXCUSED_MS: u64 = 10_000;
 
-/// So many primaries that end within this time are not taken for an accident.
+/// This many crashes of primaries within `REPEATED_MS` are reported as having a likely common cause.
 const REPEATED_DEATHS: usize = 3;
 const REPEATED_MS: u64 = 600_000;
-/// What the events of deaths are known by.
+/// The evidence key that marks the audit events of crashed primaries.
 const DEATHS: &str = EvidenceName::Deaths.word();
 
-/// A concluded death.
+/// The conclusion that a primary is dead, with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Death {
-    /// Known from the guard, not from silence.
+    /// The death is certain, as when the guard saw mysqld exit, and not inferred from silence.
     pub conclusive: bool,
-    /// The life of mysqld that has ended, if its agent answers and could start another.
+    /// The incarnation of mysqld that has exited, if its agent responds and could restart it.
     pub restartable: Option<Incarnation>,
     pub why: String,
-    /// Who said what.
+    /// Pairs of a tablet and what it reported.
     pub evidence: Vec<(String, String)>,
 }
 
-/// The death of the primary, if it is concluded.
+/// Returns the evidence if the primary is considered dead.
 pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
     if let Some(report) = situation.last_report(primary)
         && let Some(death) = exit(situation, primary, report)
     {
         return Some(death);
     }
-    // Its first commit waits for ackers that connect for the first time, and no client waits for it yet.
+    // The first primary's first commit waits for ackers that are still connecting, and no client is waiting yet.
     if situation.is_opening_first() && situation.phase_age_ms() <= EXCUSED_MS {
         return None;
     }
-    // Told by the agent itself, so that no silence of ours can feign it.
+    // The agent itself reports this, so it cannot be an artifact of the coordinator's own connection.
     if let Some(death) = writes::death(situation, primary) {
         return Some(death);
     }
@@ -93,7 +93,7 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     let (unheard, mut evidence) = ackers_hear_nothing(situation, primary);
     let besides = match unheard {
         true => "its ackers have lost contact with it",
-        // Nobody but its agent opens it, which hears nothing of that: a switchover was taken back meanwhile.
+        // A switchover was rolled back, but only the silent agent could make the primary writable again.
         false if silent_ms > SILENCE_MS && was_closed(situation, primary) => {
             "it was no longer accepting writes"
         }
@@ -108,12 +108,12 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     })
 }
 
-/// Whether a host has no processor time to give, and not for too long.
+/// Whether a delay is excused because the host is short of CPU time. That holds for at most `EXCUSED_MS`.
 pub fn is_starved(report: Option<&Report>, late_ms: u64) -> bool {
     late_ms <= EXCUSED_MS && report.is_some_and(|report| report.starved)
 }
 
-/// Whether its mysqld starts as it was told to. That may take as long as its recovery, and longer than a moment only where no other could open.
+/// Whether the primary's mysqld is restarting as ordered. A long recovery is allowed only if no other could open.
 fn starts_anew(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     let record = situation.record();
     let report = situation.last_report(primary);
@@ -131,14 +131,14 @@ fn starts_anew(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     report.is_some_and(starts) && age_ms <= patience_ms
 }
 
-/// Whether the primary of a stable set was read-only when it was heard last.
+/// Whether the primary of a stable replica set was read-only in its last report.
 fn was_closed(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     let report = situation.last_report(primary);
     situation.record().phase == Phase::Stable
         && report.is_some_and(|report| report.super_read_only == Some(true))
 }
 
-/// Why a primary that is not heard is not taken for dead, for people to read.
+/// A message for operators that says why a silent primary is not considered dead.
 pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let silent = situation.health.silent_ms(primary, situation.now) > DOUBT_MS;
     if !silent {
@@ -155,7 +155,7 @@ pub fn doubt(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     })
 }
 
-/// An exit that the guard saw and that is not being answered by a restart.
+/// Treats an exit of mysqld that the guard saw as a death, unless a restart in place is in progress.
 fn exit(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> Option<Death> {
     let (how, startable) = match &report.mysqld {
         MysqldState::Exited { how } => (format!("its mysqld exited: {how}"), true),
@@ -183,9 +183,8 @@ fn exit(situation: &Situation<'_>, primary: &TabletAlias, report: &Report) -> Op
     })
 }
 
-/// A chosen primary that lacks what its epoch starts with never opens: it had that when it was chosen, in a relay log that its host's
-/// end has taken. Nor does one whose applier has stopped on an error, which a switchover cannot know before. No epoch begins with
-/// it, as with one that is dead.
+/// Treats a chosen primary as dead if it can never reach its epoch's start set. Either a host crash has destroyed the
+/// relay log that it had when it was chosen, or its applier has stopped on an error, which a switchover cannot foresee.
 pub fn lost_start(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
     let record = situation.record();
     let report = situation.answer(primary)?;
@@ -223,8 +222,8 @@ fn not_answering_ms(situation: &Situation<'_>, primary: &TabletAlias) -> u64 {
     since.map_or(0, |since| situation.now.monotonic_ms.saturating_sub(since))
 }
 
-/// Whether more than half of the ackers that answer, and at least one, hear nothing of the primary (class C), or have heard nothing a
-/// moment ago while its agent is silent; and what each says.
+/// Whether more than half of the responding ackers, and at least one, have lost contact with the primary (class C), or
+/// recently did while its agent is silent. Also returns each acker's report as evidence.
 pub fn ackers_hear_nothing(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -274,8 +273,8 @@ pub fn ackers_hear_nothing(
     (answering >= 1 && unheard * 2 > answering, evidence)
 }
 
-/// Whether an acker has yet to follow the order to replicate from a new primary: it has lost nothing then. Where many replica sets begin at
-/// once, a report that was made before the order may be the newest one for a while.
+/// Whether an acker has yet to switch to a new primary, and so has not lost contact with it. When many replica sets
+/// start at once, its newest report may predate the order for a while.
 fn is_turning(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -286,7 +285,7 @@ fn is_turning(
     !follows && situation.phase_age_ms() <= EXCUSED_MS
 }
 
-/// The ackers that can tell of the primary: whoever leaves has been told to stop, or is locked out.
+/// The ackers whose reports about the primary count. Those that are leaving or locked out are not connected to it.
 pub fn witnesses<'a>(
     record: &'a ReplicaSet,
     primary: &TabletAlias,
@@ -308,8 +307,8 @@ fn describe(replication: Option<&Replication>) -> String {
     format!("IO thread is {:?}, {heard}", replication.io)
 }
 
-/// The evidence of a death, and what to think of it where primaries have ended one after the other: a statement that kills a mysqld is
-/// sent again to the next one. Counted in the events, which every leader has.
+/// The evidence of a death, and a warning if several primaries have crashed in a row: a statement that crashes mysqld
+/// is retried on the next primary. Crashes are counted in the audit log, which every leader has.
 pub fn repeated(situation: &Situation<'_>, death: &Death) -> (String, Vec<(String, String)>) {
     let mut evidence = death.evidence.clone();
     let primary = situation.record().primary.as_ref();

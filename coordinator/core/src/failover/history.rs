@@ -6,10 +6,10 @@ use vt_proto::{
     topology::{FinishedEpoch, HISTORY_EPOCHS_MAX, ReplicaSet},
 };
 
-/// What the GTID sets of a history take as text: together with the rest of a record they fit into one entry of the log.
+/// The size limit for a history's GTID sets as text, so that the whole record fits into one log entry.
 const HISTORY_BYTES_MAX: usize = 32 << 10;
 
-/// The history with one more finished epoch, the oldest forgotten beyond the bounds.
+/// The history with one more finished epoch. The oldest epochs are dropped if it exceeds its limits.
 pub fn longer_history(
     record: &ReplicaSet,
     primary: &TabletAlias,

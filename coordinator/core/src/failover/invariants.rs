@@ -9,7 +9,7 @@ use vt_proto::{
 use super::table::{PhaseName, leads};
 use crate::log::state::State;
 
-/// What of a replica set may only grow, or change along the table.
+/// The parts of a replica set that may only grow, or change as the transition table allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {
     pub epoch: Epoch,
@@ -17,7 +17,7 @@ pub struct Growth {
     pub phase: PhaseName,
 }
 
-/// What is wrong with a replica set's record, if anything.
+/// Describes the invariant that a replica set's record breaks, if any.
 pub fn broken(state: &State, record: &ReplicaSet) -> Option<String> {
     let has_primary = record.primary.is_some();
     let (needs_primary, starts) = match &record.phase {
@@ -87,7 +87,7 @@ fn history(record: &ReplicaSet) -> Option<String> {
     (!grows || !ended).then(|| "finished epochs are not in order".to_owned())
 }
 
-/// What is wrong with a step from one record to the next, if anything.
+/// Describes the invariant that the step from one record to the next breaks, if any.
 pub fn broken_growth(before: Growth, after: Growth) -> Option<String> {
     if after.epoch < before.epoch {
         return Some(format!(

@@ -39,12 +39,12 @@ use crate::{
     log::format,
 };
 
-/// An acker that receives nothing for so long is lost. Less is a restart of mysqld.
+/// An acker that receives nothing for this long is considered lost. A shorter gap may be a restart of mysqld.
 pub const LOST_MS: u64 = 10_000;
-/// How long a step may take; then it is taken back, for an acker that is told to stop is of no use to the writers.
+/// The timeout for one step, after which the removal is cancelled: an acker told to stop acknowledges nothing.
 pub const STEP_MS: u64 = 30_000;
 
-/// The next step of an acker that leaves, or the first one of one that is lost.
+/// Decides the next step in removing an acker, or starts the removal of a lost one.
 pub fn leave(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     match &situation.record().leaving {
         Some(leaving) => go_on(situation, primary, leaving),
@@ -57,7 +57,7 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     if situation.state.format < format::LEAVING || !serves(situation, primary) {
         return Verdict::Wait;
     }
-    // Whoever was stopped for a failover has the same time to connect; and what was taken back is not tried again at once.
+    // Ackers that a failover stopped get this long to reconnect, and a cancelled removal is not retried at once.
     if situation.phase_age_ms() < LOST_MS {
         return Verdict::Wait;
     }
@@ -67,7 +67,7 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
         .filter(|acker| *acker != primary)
         .filter_map(|acker| Some((acker, why(situation, primary, acker)?)))
         .filter(|(acker, _)| enough_others(situation, acker).is_ok());
-    // What answers goes by its own word; who does not is locked out.
+    // An acker whose agent responds confirms its own stop. A silent one is locked out by the primary.
     let is_silent = |acker: &TabletAlias| situation.answer(acker).is_none();
     let Some((acker, why)) = lost.min_by_key(|(acker, _)| is_silent(acker)) else {
         return Verdict::Wait;
@@ -82,7 +82,7 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     }
 }
 
-/// The proof is to be the primary's.
+/// Asks the primary to lock the acker's account, and to confirm that in place of the acker's silent agent.
 fn lock_out(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -120,7 +120,7 @@ fn lost_commit(
     Verdict::commit(situation, Trigger::AckerLost, record, event)
 }
 
-/// One that was locked out has stopped, by an order on its disk: it may connect again, as a replica that acknowledges nothing.
+/// Lets a locked-out tablet connect again, as a replica that is no acker, once it has stopped under a stored order.
 pub fn readmit(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let asked = Generation(situation.set.revision.0);
@@ -145,8 +145,8 @@ pub fn readmit(situation: &Situation<'_>) -> Verdict {
     Verdict::commit(situation, Trigger::ReplicaReadmitted, record, event)
 }
 
-/// Who stays locked out in the epoch that `candidate` begins after `previous`: on the same server the locks hold, and nobody has heard
-/// more of those who are out. An acker is never locked out, and another server has locked nobody out.
+/// The tablets that stay locked out in the new epoch. If `candidate` is the previous primary, its account locks still
+/// apply, except to the new ackers. A different primary starts with no locked accounts.
 pub fn still_locked_out(
     old: &ReplicaSet,
     candidate: &TabletAlias,
@@ -164,7 +164,7 @@ fn go_on(situation: &Situation<'_>, primary: &TabletAlias, leaving: &Leaving) ->
     if let Err(why) = enough_others(situation, acker) {
         return keep(situation, primary, acker, &why);
     }
-    // A claim counts if it was made under orders that follow from the present record.
+    // A confirmation counts only if it was made under a desired state computed from the current record.
     let asked = Generation(situation.set.revision.0);
     let is_locked = situation.record().locked_out.contains(acker);
     let own = situation.last_report(acker).and_then(|it| it.silent);
@@ -236,7 +236,7 @@ fn keep(
     acker: &TabletAlias,
     why: &str,
 ) -> Verdict {
-    // It counted as acker all the time, so it may connect as one.
+    // The tablet has counted as an acker throughout, so its account may be unlocked at once.
     let mut locked_out = situation.record().locked_out.clone();
     locked_out.remove(acker);
     let record = ReplicaSet {
@@ -252,7 +252,7 @@ fn keep(
     Verdict::commit(situation, Trigger::AckerNeeded, record, event)
 }
 
-/// Why an acker is of no use any more, if it is not.
+/// The reason for removing an acker, if there is one.
 fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) -> Option<String> {
     if let Some(lost_ms) = lost_ms(situation, acker) {
         return Some(format!(
@@ -264,7 +264,7 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
     if !record.durability.allows(primary, acker) {
         return Some("the durability policy requires acknowledgements from other cells".to_owned());
     }
-    // Each acker beyond those makes a failover ask one more.
+    // Each surplus acker is one more answer that a failover needs.
     let useful = || useful(situation, primary);
     if useful().count() > raising::ackers_wanted(record) && useful().last() == Some(acker) {
         return Some("there are more ackers than the policy needs".to_owned());
@@ -296,8 +296,8 @@ fn why(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias) ->
         .then(|| "its agent reports that it needs a copy".to_owned())
 }
 
-/// The ackers that the policy wants and that are not lost. A lost one stays acker until it has left, and keeps no place from those who are
-/// there.
+/// The ackers that the policy allows and that are not lost. A lost one stays an acker until it is removed, but does not
+/// keep a working tablet from being added.
 pub fn useful<'a>(
     situation: &Situation<'a>,
     primary: &TabletAlias,
@@ -309,7 +309,7 @@ pub fn useful<'a>(
         .filter(move |acker| record.durability.allows(primary, acker) && !is_lost(situation, acker))
 }
 
-/// Whether an acker is lost.
+/// Whether an acker has been silent or disconnected for at least `LOST_MS`.
 pub fn is_lost(situation: &Situation<'_>, acker: &TabletAlias) -> bool {
     lost_ms(situation, acker).is_some()
 }
@@ -322,14 +322,14 @@ fn lost_ms(situation: &Situation<'_>, acker: &TabletAlias) -> Option<u64> {
     (lost_ms >= LOST_MS).then_some(lost_ms)
 }
 
-/// Whether as many others acknowledge as each write needs; or who does not.
+/// Checks that enough other ackers are working to acknowledge each write. The error names those that are not.
 fn enough_others(situation: &Situation<'_>, acker: &TabletAlias) -> Result<(), String> {
     let record = situation.record();
     let others = record.ackers.iter().filter(|other| *other != acker);
-    // Whom a new leader has not heard yet is not lost.
+    // A tablet that has not yet reported to a new leader does not count as lost.
     let is_well = |other: &&TabletAlias| {
         let health = situation.health;
-        // By silence: the time in which this coordinator itself stood still does not count.
+        // Uses `silent_ms`, which excludes any time for which this coordinator itself was paused.
         let is_recent = health.silent_ms(other, situation.now) <= ANSWER_AGE_MS;
         health.is_yet_to_come(other, situation.now)
             || is_recent && situation.last_report(other).is_some_and(receives)
@@ -353,7 +353,7 @@ fn serves(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
         .is_some_and(|report| report.serving == Some(situation.record().epoch))
 }
 
-/// What everybody said.
+/// The tablets' reports, as evidence for the audit event.
 fn evidence(
     situation: &Situation<'_>,
     primary: &TabletAlias,

@@ -3,21 +3,21 @@
 
 use crate::event::Now;
 
-/// With fewer replica sets than this, one suspect is too large a share to mean anything.
+/// The minimum number of replica sets for this check. With fewer, a single silent primary exceeds the percentage.
 pub const MASS_FAILURE_SETS_MIN: usize = 4;
-/// From this share of suspect replica sets on, silence is taken for our own.
+/// If more than this percentage of primaries is silent, the coordinator suspects its own connection.
 pub const MASS_FAILURE_PERCENT: usize = 30;
-/// For how long it is: evidence that lasts beyond is confirmed by the ackers, who hear nothing either.
+/// How long that suspicion delays failovers. After it, silence counts again if the ackers have lost contact too.
 pub const MASS_FAILURE_HOLD_MS: u64 = 10_000;
 
-/// Since when it looks so.
+/// Tracks since when too many primaries have been silent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MassFailure {
     since_ms: Option<u64>,
 }
 
 impl MassFailure {
-    /// Takes the number of replica sets, and of those whose primary is silent.
+    /// Updates the state from the number of replica sets, and the number of those whose primary is silent.
     pub fn look(&mut self, sets: usize, silent: usize, now: Now) {
         let many = sets >= MASS_FAILURE_SETS_MIN && silent * 100 > sets * MASS_FAILURE_PERCENT;
         self.since_ms = match self.since_ms {
@@ -26,7 +26,7 @@ impl MassFailure {
         };
     }
 
-    /// Whether silence proves nothing now.
+    /// Whether a mass failure is suspected now, so that a primary's silence is no evidence of its death.
     pub fn is_on(&self, now: Now) -> bool {
         self.since_ms.is_some_and(|since_ms| {
             now.monotonic_ms.saturating_sub(since_ms) < MASS_FAILURE_HOLD_MS

@@ -20,22 +20,22 @@ use crate::{
     },
 };
 
-/// A tablet that applies later than this is not level with its primary.
+/// A replica that lags more than this has not caught up enough to become an acker.
 pub const ACKER_LAG_MS: u64 = 1_000;
-/// An alias that another host holds is free when that host was not heard for so long.
+/// Another host may take over an alias once its registered host has not reported for this long.
 pub const ALIAS_HELD_MS: u64 = 3_000;
 
-/// What a report means for the records.
+/// The result of comparing a tablet's report with its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
-    /// The records say what the report says.
+    /// The records already match the report.
     Known,
-    /// The records should say what the report says.
+    /// The records must be updated to match the report.
     Propose {
         changes: Vec<Change>,
         event: AuditEvent,
     },
-    /// The report cannot be true of this cluster; it is not listened to.
+    /// The report conflicts with the cluster's records, and is ignored for this reason.
     Refused(String),
 }
 
@@ -74,7 +74,7 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
         known.revision,
         RecordValue::Tablet(tablet.clone()),
     )];
-    // Touching the replica set makes a decision that takes the tablet for what it was conflict with this change.
+    // Also writes the replica set's record, so that a decision based on the tablet's old kind gets a conflict.
     if known.value.kind != tablet.kind
         && let Some(set) = state.replica_sets.get(&tablet.replica_set)
     {
@@ -95,7 +95,7 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
     }
 }
 
-/// An entry for the audit about a tablet.
+/// Builds an audit event about a tablet.
 pub fn event(now: Now, alias: &TabletAlias, kind: EventKind, message: String) -> AuditEvent {
     AuditEvent {
         time_unix_ms: now.unix_ms,
@@ -115,7 +115,7 @@ fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
             tablet.replica_set, tablet.alias
         ));
     }
-    // With one id for two, each takes transactions of the other for its own, and leaves them out.
+    // Two servers with the same server id would each skip the other's transactions as their own.
     let namesake = state
         .tablets
         .keys()
@@ -160,8 +160,8 @@ fn first_contact(state: &State, now: Now, tablet: &Tablet) -> Registration {
     }
 }
 
-/// The set of a tablet that nobody knows: its mysqld may have followed this primary before it was deleted, or the one that may go on, and would
-/// acknowledge. So it is let in once it has stopped, like whoever was locked out.
+/// The replica set with a new tablet locked out. Its mysqld may have replicated from this primary before the tablet was
+/// deleted, and would acknowledge writes. So it is admitted only once it has stopped, like any locked-out tablet.
 fn with_stranger(state: &State, set: &ReplicaSet, tablet: &Tablet) -> Option<ReplicaSet> {
     if set.phase == Phase::Forming || restored::is_unknown(set) || state.format < format::LEAVING {
         return None;
@@ -171,7 +171,7 @@ fn with_stranger(state: &State, set: &ReplicaSet, tablet: &Tablet) -> Option<Rep
     Some(set)
 }
 
-/// A replica set that registers itself.
+/// The initial record of a replica set that is created when its first tablet registers.
 pub fn forming_set(name: ReplicaSetName) -> ReplicaSet {
     let durability = Durability::SemiSync {
         acks: ACKS_DEFAULT,
@@ -180,8 +180,8 @@ pub fn forming_set(name: ReplicaSetName) -> ReplicaSet {
     ReplicaSet::forming(name, durability)
 }
 
-/// Whether the host that is registered under the alias was heard a moment ago, or may be on its way to a new leader while another one asks
-/// that has never belonged to a set.
+/// Whether the alias is still in use: its registered host reported recently, or may not have reached a new leader yet
+/// while the claiming host has never belonged to a replica set.
 fn is_held(health: &Health, now: Now, known: &Tablet, report: &Report) -> bool {
     if report.promised == Epoch::ZERO && health.is_yet_to_come(&known.alias, now) {
         return true;
@@ -201,9 +201,9 @@ fn has_part(state: &State, alias: &TabletAlias, set: &ReplicaSetName) -> bool {
     })
 }
 
-/// Records one more acker when a replica is level with the primary and one is wanted.
+/// Adds an acker if more are wanted and a replica has caught up with the primary.
 ///
-/// The record comes first and the tablet acknowledges only when it knows the record: E always names everybody who can.
+/// The tablet acknowledges only after it has seen the new record, so the record always lists every possible acker.
 pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let record = situation.record();
     let allowed = |acker: &TabletAlias| record.durability.allows(primary, acker);
@@ -243,7 +243,7 @@ pub fn add_acker(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     Verdict::commit(situation, Trigger::ReplicaCaughtUp, record, event)
 }
 
-/// Whether a replica has what the primary last said it had, and nothing that is not the primary's.
+/// Whether a replica has all transactions that the primary last reported, and none that the primary lacks.
 fn is_level(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -259,7 +259,7 @@ fn is_level(
         Some(&replication.source) == endpoint
             && replication.io == ThreadState::On
             && replication.sql == ThreadState::On
-            // Each start of its applier looks for a moment as if it went on.
+            // A stuck applier looks healthy for a moment after each restart.
             && !replication.stuck
             && replication.error.is_none()
             && replication.lag_ms.is_none_or(|lag| lag <= ACKER_LAG_MS)

@@ -15,13 +15,13 @@ use vt_proto::{
 use super::{Situation, Verdict, leaving::STEP_MS, table::Trigger};
 use crate::{failover::durability, health::receives};
 
-/// How many ackers are good, also for the policy that is on its way.
+/// The target number of ackers, for the current policy or a stricter one that is pending.
 pub fn ackers_wanted(record: &ReplicaSet) -> usize {
     let raised = record.raising.map_or(0, |raising| raising.acks);
     durability::ackers_wanted(raised.max(record.durability.acks()))
 }
 
-/// The next step towards the policy that is asked for.
+/// Decides the next step in raising the number of acknowledgements, if that was requested.
 pub fn raise(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     match situation.record().raising {
         None => Verdict::Wait,
@@ -63,7 +63,7 @@ fn order(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> 
 
 fn confirm(situation: &Situation<'_>, primary: &TabletAlias, raising: Raising) -> Verdict {
     let Durability::SemiSync { cross_cell, .. } = situation.record().durability;
-    // A claim counts if it was made under orders that follow from the present record.
+    // A confirmation counts only if it was made under a desired state computed from the current record.
     let asked = Generation(situation.set.revision.0);
     let confirmed = situation.answer(primary).and_then(|it| it.confirmed);
     let acks = raising.acks;

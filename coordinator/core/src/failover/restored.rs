@@ -19,10 +19,10 @@ use crate::health::Health;
 
 /// The reason in the record until the epoch is raised.
 const REASON: Reason = Reason::Restored;
-/// How long agents may take to come back before the epoch is raised above the promises that were heard.
+/// How long to wait for agents to reconnect before the epoch is raised above their reported promises.
 pub const SETTLE_MS: u64 = 3_000;
 
-/// Nothing is known yet: agents get no orders and go on as they were.
+/// Whether a restored set's real state is still unknown. Its agents then get no orders and continue unchanged.
 pub fn is_unknown(record: &ReplicaSet) -> bool {
     matches!(
         &record.phase,
@@ -33,20 +33,20 @@ pub fn is_unknown(record: &ReplicaSet) -> bool {
     )
 }
 
-/// The round of a replica set that was restored.
+/// Whether the current failover follows a topology restore, which lists the former primary among the ackers.
 pub fn is_restored(record: &ReplicaSet, previous: &TabletAlias) -> bool {
     record.ackers.contains(previous)
 }
 
-/// How many tablets must have stopped. Every acknowledged write is on its primary and on another at least, and all of them are counted: the
-/// policy may have asked for less since the copy than it does in it.
+/// How many tablets must have stopped: all but one. Every acknowledged write is on its primary and at least one other
+/// tablet. The recorded policy is ignored, because it may have been lowered since the copy was made.
 pub fn answers_needed(record: &ReplicaSet) -> usize {
     let known = record.ackers.len();
     let of_all = (known + record.given_up as usize).saturating_sub(1);
     of_all.min(known).max(1)
 }
 
-/// Who of these said last that it is primary, of the highest epoch.
+/// The tablet among these that last reported being the primary, with the highest epoch.
 fn serving<'a>(health: &Health, tablets: &'a BTreeSet<TabletAlias>) -> Option<&'a TabletAlias> {
     let serving = tablets
         .iter()
@@ -54,8 +54,8 @@ fn serving<'a>(health: &Health, tablets: &'a BTreeSet<TabletAlias>) -> Option<&'
     serving.max().map(|(_, alias)| alias)
 }
 
-/// The round of a set whose former primary was given up, as far as that was known: any other may have been it as well. Nothing if there is
-/// no other.
+/// The record after the presumed former primary was deleted: another tablet, which may equally have been primary, takes
+/// that role. None if there is no other.
 pub fn without_former(record: &ReplicaSet, health: &Health) -> Option<ReplicaSet> {
     let (Phase::Revoking { reason, .. }, left) = (&record.phase, &record.ackers) else {
         return None;
@@ -71,7 +71,7 @@ pub fn without_former(record: &ReplicaSet, health: &Health) -> Option<ReplicaSet
     })
 }
 
-/// The highest promise that was heard from the set's tablets, and whose it is.
+/// The highest epoch that a tablet of the set has reported as promised, and that tablet.
 fn promised<'a>(situation: &Situation<'a>) -> Option<(Epoch, &'a TabletAlias)> {
     let promises = situation.tablets().filter_map(|tablet| {
         let report = situation.last_report(&tablet.alias)?;
@@ -80,7 +80,7 @@ fn promised<'a>(situation: &Situation<'a>) -> Option<(Epoch, &'a TabletAlias)> {
     promises.max()
 }
 
-/// Raises the epoch of a restored set above every promise, as soon as enough tablets answer; then all of them are to stop.
+/// Raises a restored set's epoch above every promise once enough tablets answer. All are then ordered to stop.
 pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     let old = situation.record();
     let everybody: BTreeSet<TabletAlias> = situation
@@ -103,10 +103,10 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     if situation.phase_age_ms() < SETTLE_MS {
         return Verdict::Blocked(format!("{REASON}: waiting a moment for more agents"));
     }
-    // Who serves is who has to be fenced, whoever the copy says it was.
+    // The tablet that serves as primary now must be fenced, whichever one the restored record names.
     let serving = serving(situation.health, &everybody);
     let previous = serving.unwrap_or(previous).clone();
-    // A tablet that has changed its kind since is still one of those that may have acknowledged.
+    // Promises of all tablets count: one that has changed its kind since may still have acknowledged writes.
     let promised = promised(situation).map_or(Epoch::ZERO, |(promised, _)| promised);
     let record = ReplicaSet {
         epoch: promised.max(old.epoch).next(),
@@ -123,8 +123,8 @@ pub fn raise(situation: &Situation<'_>, previous: &TabletAlias) -> Verdict {
     again(situation, record, promised)
 }
 
-/// In any phase: a tablet has promised more than the record's epoch, so it takes no orders until the epoch is above that.
-/// Happens after a restore, to one that was not heard in time, and with a host that belonged to another replica set.
+/// Handles, in any phase, a tablet that has promised a higher epoch than the record's and so refuses all orders. This
+/// happens if it reported too late after a topology restore, or if its host belonged to another replica set.
 pub fn ahead(situation: &Situation<'_>) -> Option<Verdict> {
     let old = situation.record();
     let (promised, alias) = promised(situation).filter(|(promised, _)| *promised > old.epoch)?;

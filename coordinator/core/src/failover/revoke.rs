@@ -15,8 +15,8 @@ use super::{
     writes,
 };
 
-/// A new epoch if it can be finished with who answers now; else a restart in place; else neither. As long as the primary lives, nobody takes
-/// its place who lacks what it has confirmed.
+/// Starts a failover if the responding ackers can finish it, or else a restart in place, or else is blocked. While the
+/// primary is alive, it is not replaced by a tablet that lacks writes which it has confirmed.
 pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
     if !death.conclusive
         && let Some(gtids) = writes::confirmed_alone(situation, primary)
@@ -47,7 +47,7 @@ pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &De
     match (prospect, death.restartable) {
         (Ok(_), _) => revoke(situation, primary, death),
         (Err(why_not), Some(_)) if matches!(situation.record().phase, Phase::Switching { .. }) => {
-            // Back to the old epoch first: a restart in place belongs to a primary, not to one that hands over.
+            // Rolls the switchover back first, because a primary is not restarted in place while it hands over.
             take_back(situation, &format!("{primary}: {}; {why_not}", death.why))
         }
         (Err(why_not), Some(incarnation)) => {

@@ -18,10 +18,10 @@ use super::{
 /// How long writes may be held for a switchover; then the old primary reopens.
 pub const SWITCHOVER_MS: u64 = 2_000;
 
-/// A candidate further behind would keep writers waiting longer than the switchover may take.
+/// The maximum lag of a candidate. With more, writers would wait longer than a switchover may take.
 pub const SWITCHOVER_LAG_MS: u64 = 1_000;
 
-/// The phase in which a switchover begins: writes are slowed until the candidate is near.
+/// The phase in which a switchover begins: writes are slowed until the candidate has almost caught up.
 pub fn approaching(candidate: &TabletAlias) -> Phase {
     Phase::Switching {
         candidate: candidate.clone(),
@@ -29,7 +29,7 @@ pub fn approaching(candidate: &TabletAlias) -> Phase {
     }
 }
 
-/// The first acker that is fit. One with wrong rows is not chosen while another only has to catch up.
+/// The first acker that can take over now. One with wrong rows is not chosen while another only has to catch up.
 pub fn best_fit<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<&'a TabletAlias> {
     let ackers = || situation.record().ackers.iter();
     let is_right = |acker: &TabletAlias| !has_differing_rows(situation, acker);
@@ -37,7 +37,7 @@ pub fn best_fit<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<
     ackers().find(|it| (is_right(it) || !has_choice) && fit(situation, primary, it).is_ok())
 }
 
-/// A switchover that nobody has asked for, to the best acker that is fit. None where nobody is.
+/// Starts an automatic switchover to the best acker. None if no acker can take over.
 pub fn begin(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -56,7 +56,7 @@ pub fn begin(
     Some(Verdict::commit(situation, trigger, switching, event))
 }
 
-/// Back to the old primary in the old epoch.
+/// Rolls the switchover back: the old primary continues in the old epoch.
 pub fn take_back(situation: &Situation<'_>, why: &str) -> Verdict {
     let record = ReplicaSet {
         phase: Phase::Stable,
@@ -74,7 +74,7 @@ pub fn take_back(situation: &Situation<'_>, why: &str) -> Verdict {
     Verdict::commit(situation, Trigger::SwitchoverFailed, record, event)
 }
 
-/// Whether a tablet could take over from the primary soon; or why not.
+/// Checks that a tablet could take over from the primary soon. The error says why not.
 pub fn fit(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -91,7 +91,7 @@ pub fn fit(
     }
 }
 
-/// The same but for how far it is behind.
+/// Like [`fit`], but ignores the candidate's lag.
 pub fn able(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -107,7 +107,7 @@ pub fn able(
     }
 }
 
-/// The same whatever others run.
+/// Like [`able`], but ignores which MySQL versions the other tablets run.
 fn well(
     situation: &Situation<'_>,
     primary: &TabletAlias,

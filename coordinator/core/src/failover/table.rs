@@ -16,7 +16,6 @@ pub enum PhaseName {
 }
 
 impl PhaseName {
-    /// All of them.
     pub const ALL: [PhaseName; 5] = [
         PhaseName::Forming,
         PhaseName::Stable,
@@ -43,62 +42,62 @@ impl fmt::Display for PhaseName {
     }
 }
 
-/// What makes a replica set change its phase.
+/// The cause of a change of a replica set's phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trigger {
-    /// Enough tablets run and their data are in one line.
+    /// Enough tablets are running, and their GTID sets have not diverged.
     TabletsGathered,
     /// The primary is dead, and enough ackers answer to find every acknowledged write.
     PrimaryDead,
     /// The primary's mysqld exited, its agent answers, and too few ackers answer for a failover.
     PrimaryExitedAlone,
-    /// A replica replicates and is level with the primary.
+    /// A replica is replicating and has caught up with the primary.
     ReplicaCaughtUp,
     /// An acker was lost for a while, and enough others acknowledge.
     AckerLost,
-    /// The lost acker, or the primary that locks it out, has proven that it acknowledges nothing any more.
+    /// The lost acker, or the primary that has locked it out, has confirmed that it no longer acknowledges.
     AckerSilent,
-    /// A row that was written after that proof is acknowledged.
+    /// Other ackers have acknowledged a test write made after the lost acker stopped.
     AckerReplaced,
-    /// The others are too few now, or the proof takes too long.
+    /// The removal of an acker is cancelled: too few others remain, or a confirmation has timed out.
     AckerNeeded,
-    /// More acknowledgements are asked for, and as many ackers replicate.
+    /// More acknowledgements per write were requested, and that many ackers are replicating.
     AcksOrdered,
-    /// A row that was written under that order is acknowledged by so many.
+    /// A test write has been acknowledged by the new, higher number of ackers.
     AcksConfirmed,
-    /// It was not in time.
+    /// The test write for the higher number of acknowledgements has timed out.
     AcksGivenUp,
-    /// One that was locked out has stopped by an order on its disk.
+    /// A locked-out tablet has stopped acknowledging, under an order stored on its disk.
     ReplicaReadmitted,
-    /// A tablet needs a copy to acknowledge, and commits that wait for acknowledgements keep it waiting.
+    /// A tablet needs a clone before it can acknowledge, and commits waiting for acknowledgements block that clone.
     CopyAwaited,
     /// An operator asks for another primary.
     SwitchoverAsked,
-    /// The primary's disk is full or fails, and its writes still return.
+    /// The primary's disk is full or failing, but its writes still complete.
     DiskFailing,
-    /// The primary's writes hang for long although its disk is well.
+    /// The primary's writes have hung for a long time although its disk is healthy.
     PrimarySaturated,
-    /// The primary's host is drained, or its mysqld is about to be stopped, and another tablet is fit.
+    /// The primary's host is drained, or its mysqld is about to be stopped, and another tablet can take over.
     PrimaryDrained,
-    /// The candidate has applied almost all, or has had its time.
+    /// The candidate has almost caught up, or the time for that has run out.
     CandidateNear,
-    /// The primary is read-only and the candidate has everything.
+    /// The primary is read-only, and the candidate has all of its transactions.
     PrimaryDemoted,
     /// The primary or the candidate did not get ready in time.
     SwitchoverFailed,
-    /// Too few ackers have intact data, and the former primary is down behind its fence.
+    /// Too few ackers have intact data, and the former primary is fenced and not running.
     DataMissing,
-    /// Nobody can acknowledge the old epoch, every acknowledged write is found, and a candidate has applied them all.
+    /// No acker can acknowledge for the old epoch, all acknowledged writes are found, and a candidate has applied them.
     CandidateDrained,
-    /// The new primary is open: its first own row is acknowledged.
+    /// The new primary accepts writes: its first own write has been acknowledged.
     PrimaryOpen,
-    /// The coordinators began again from a copy, and a tablet has promised an epoch that may come after the record's.
+    /// The coordinators were restored from a copy, and a tablet has promised an epoch that may be above the record's.
     PromiseAhead,
     /// An operator restores the whole set from a backup, and its tablets have the restored data ready.
     BackupRestored,
 }
 
-/// One way from a phase to the next.
+/// One allowed transition between phases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub from: PhaseName,
@@ -109,7 +108,7 @@ pub struct Row {
     pub why: &'static str,
 }
 
-/// What the step does to the epoch.
+/// Whether a transition keeps the epoch or starts the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EpochChange {
     Same,
@@ -135,7 +134,7 @@ const fn row(
 use EpochChange::{Next, Same};
 use PhaseName::{Establishing, Forming, Revoking, Stable, Switching};
 
-/// Every way there is. What is not here does not happen.
+/// All allowed transitions. No other change of phase happens.
 pub const TABLE: &[Row] = &[
     row(
         Forming,
@@ -396,7 +395,7 @@ pub const TABLE: &[Row] = &[
 const NEW_LINEAGE: &str =
     "The replica set forms again on the restored data, in an epoch above every promise.";
 
-/// The phase that follows; nothing if the table has no such row.
+/// The phase that this trigger leads to. None if the table has no such row.
 pub fn next(from: PhaseName, trigger: Trigger) -> Option<PhaseName> {
     TABLE
         .iter()
@@ -404,7 +403,7 @@ pub fn next(from: PhaseName, trigger: Trigger) -> Option<PhaseName> {
         .map(|row| row.to)
 }
 
-/// Whether some row leads from one phase to the other; used on what was committed.
+/// Whether the table allows a transition between these phases. Used to check committed records.
 pub fn leads(from: PhaseName, to: PhaseName, epoch_grew: bool) -> bool {
     let epoch = if epoch_grew { Next } else { Same };
     TABLE
@@ -412,7 +411,7 @@ pub fn leads(from: PhaseName, to: PhaseName, epoch_grew: bool) -> bool {
         .any(|row| row.from == from && row.to == to && row.epoch == epoch)
 }
 
-/// The table for people, as Markdown with a diagram.
+/// The transition table for the manual, as Markdown with a diagram.
 pub fn as_markdown() -> String {
     let mut text = String::from("```mermaid\nstateDiagram-v2\n    [*] --> Forming\n");
     for row in TABLE {
@@ -442,7 +441,7 @@ pub fn as_markdown() -> String {
     text
 }
 
-/// `PrimaryDead` as `primary dead`.
+/// A trigger's name in lower-case words: `PrimaryDead` becomes `primary dead`.
 pub fn words(trigger: Trigger) -> String {
     let mut text = String::new();
     for letter in format!("{trigger:?}").chars() {
@@ -459,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_has_one_row_and_a_sentence() {
+    fn each_phase_and_trigger_has_at_most_one_row_and_its_reason_is_a_sentence() {
         for (index, row) in TABLE.iter().enumerate() {
             let same = |other: &&Row| other.from == row.from && other.trigger == row.trigger;
             assert_eq!(TABLE.iter().filter(same).count(), 1, "row {index}");
@@ -468,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn only_new_epochs_leave_a_primary_behind() {
+    fn every_transition_into_revoking_starts_a_new_epoch() {
         for row in TABLE {
             if row.to == Revoking && row.from != Revoking {
                 assert_eq!(row.epoch, Next, "revoking starts an epoch: {row:?}");
@@ -479,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn the_drawing_has_every_row() {
+    fn the_diagram_has_an_arrow_for_every_transition() {
         let drawing = as_markdown();
         assert_eq!(
             drawing.lines().filter(|l| l.contains(" --> ")).count(),

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{event::Now, health::SILENCE_MS};
 
-/// The parts of a change that are measured, in the order in which they follow each other.
+/// The measured stages of a change of primary, in the order in which they happen.
 pub const PHASES_MS: [EvidenceName; 5] = [
     EvidenceName::DetectMs,
     EvidenceName::SwitchingMs,
@@ -22,17 +22,17 @@ pub const PHASES_MS: [EvidenceName; 5] = [
     EvidenceName::EstablishingMs,
 ];
 
-/// Since when a record is as it is, as far as this leader has seen.
+/// When this leader first saw a revision of a replica set's record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordAge {
     pub revision: Revision,
     pub since_ms: u64,
-    /// Since when the answers show every acknowledged write of a revoked epoch.
+    /// When the reports first showed every acknowledged write of the revoked epoch.
     pub found_ms: Option<u64>,
 }
 
 impl RecordAge {
-    /// Begins anew where the record is another one.
+    /// Resets the times if the record has a new revision.
     pub fn look(&mut self, revision: Revision, now: Now) {
         if self.revision != revision {
             *self = Self {
@@ -44,7 +44,7 @@ impl RecordAge {
     }
 }
 
-/// What a step into another phase or epoch says; nothing for a step that stays where it is.
+/// The audit evidence for a step into another phase or epoch. Empty if neither changes.
 pub fn evidence(
     situation: &Situation<'_>,
     trigger: Trigger,
@@ -94,7 +94,7 @@ pub fn evidence(
         .collect()
 }
 
-/// How long ago the first of the signs was seen that the primary shows now: silence, no answers, hanging writes, an exit.
+/// The time since the earliest of the primary's current symptoms: silence, no answers, hanging writes, or an exit.
 fn detected_ms(situation: &Situation<'_>) -> u64 {
     let Some(primary) = &situation.record().primary else {
         return 0;

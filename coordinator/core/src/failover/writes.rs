@@ -24,31 +24,31 @@ use super::{
 };
 use crate::health::TabletHealth;
 
-/// After the second that the agent gives each write: over so long its reports say without a break that writes hang before the primary
-/// is dead, which takes three of them. An agent that slept finds its own writes late when it wakes, and done a moment later.
+/// How long reports must say without a break that writes hang (past the agent's 1 s timeout) before the primary is
+/// dead: three reports. An agent that was paused sees its writes as late when it resumes, and done a moment later.
 pub const HANGING_MS: u64 = 500;
-/// For so long commits wait and ackers that run hear nothing before that is taken for more than a reconnection.
+/// How long commits must wait, and running ackers be without contact, before that is more than a reconnect.
 pub const CUT_OFF_MS: u64 = 1_000;
-/// For so long a commit waits that its ackers have received, over connections as old, before their acknowledgements are taken for lost: one
-/// that has just connected acknowledges only what comes next.
+/// How long a commit that its ackers have received must wait before their acknowledgements count as lost. Their
+/// connections must be as old, because a newly connected acker acknowledges only later transactions.
 pub const UNACKNOWLEDGED_MS: u64 = 2_000;
-/// What an acker has received for so long it has acknowledged, or its word is lost.
+/// After this long without receiving anything new, an acker has sent its acknowledgements, or they were lost.
 pub const SETTLED_MS: u64 = 500;
-/// A disk that takes nothing while writes to mysqld still return is left in peace for so long.
+/// How long a failing disk is tolerated before a switchover, as long as writes to mysqld still complete.
 pub const BAD_DISK_MS: u64 = 2_000;
-/// A record younger than this was changed a moment ago: a primary that could not hand over is not asked again at once.
+/// The minimum age of the record before an automatic switchover, so that a failed one is not retried at once.
 pub const HANDOVER_PAUSE_MS: u64 = 10_000;
 
-/// Writes hang for so long on a healthy disk, by the agent's own clock, before another primary is tried: longer than a burst, or most locks.
+/// How long writes must hang on a healthy disk (by the agent's clock) before a switchover: longer than most locks.
 pub const SATURATED_MS: u64 = 30_000;
-/// And this leader has heard it for so long. Where a machine has too much to do, coordinators on it stand still as well and take turns
-/// in leading, and each time it is heard anew.
+/// How long this leader itself must have seen the hanging writes. On an overloaded machine the coordinators stall too
+/// and leadership changes often, and each new leader starts counting again.
 const SATURATED_HEARD_MS: u64 = 3_000;
-/// And not again within this: the same load would send writers around for ever.
+/// The minimum time between switchovers for overload. The same load would otherwise cause them endlessly.
 pub const SATURATED_PAUSE_MS: u64 = 600_000;
 const SATURATED: EventKind = EventKind::SwitchoverLoad;
 
-/// The death of a primary that can write no more, if it is concluded.
+/// Returns the evidence if the primary is considered dead because it can no longer write to its disk.
 pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
     let health = situation.health.get(primary)?;
     let (failure, hanging_ms) = hanging(health)?;
@@ -77,8 +77,8 @@ pub fn death(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> 
     })
 }
 
-/// The death of a primary whose commits wait although most of its ackers run: what is lost is the way to it or from there, a cut network
-/// or a lock that lets nobody log in, and to each other they may find it. Those that come back a moment later are waited for.
+/// Considers a primary dead if its commits wait although its ackers run: a network cut, or a lock that blocks logins,
+/// separates them from it, but perhaps not from each other. Ackers get a moment to reconnect first.
 pub fn cut_off(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death> {
     let health = situation.health.get(primary)?;
     let waiting_ms = heard_ms(health, health.commits_wait_since_ms)?;
@@ -112,7 +112,7 @@ pub fn cut_off(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Death
     })
 }
 
-/// Those whose mysqld runs, by their agents' word of now.
+/// The health of those ackers whose agents currently report a running mysqld.
 fn running<'a>(
     situation: &Situation<'a>,
     ackers: impl Iterator<Item = &'a TabletAlias>,
@@ -123,8 +123,8 @@ fn running<'a>(
         .collect()
 }
 
-/// Whether enough ackers have what waits for them. On a link that loses packets in time with the pauses after which they are sent again,
-/// heartbeats pass and acknowledgements do not, for minutes.
+/// Whether enough ackers have received the commits that wait for them. On a link whose packet loss coincides with TCP's
+/// retransmissions, heartbeats can get through for minutes while acknowledgements do not.
 fn is_received(
     situation: &Situation<'_>,
     primary: &TabletHealth,
@@ -133,12 +133,12 @@ fn is_received(
     let Some((uuid, committed)) = committed(&primary.report) else {
         return false;
     };
-    // Large transactions are long on their way, and a group of them is committed only with its last one.
+    // Large transactions take long to arrive, and a commit group completes only with its last transaction.
     let is_whole = |received: &GtidSet| {
         let committing = primary.report.committing.as_ref();
         committing.is_none_or(|committing| received.contains(&committing.of_server(uuid)))
     };
-    // Over a slow link large transactions arrive when their commits have waited for long, and are acknowledged a moment later.
+    // On a slow link, large transactions arrive after their commits have waited long, and are acknowledged just after.
     let waiting_ms = failure(&primary.report).map_or(0, |failure| failure.since_ms);
     let has_settled = |acker: &TabletHealth| {
         let settled_ms = heard_ms(acker, acker.settled_since_ms);
@@ -155,11 +155,11 @@ fn is_received(
     ackers.iter().filter(has_more).count() >= needed
 }
 
-/// What an open primary has confirmed and no acker that runs has received. An acker that is away may have acknowledged it, or nobody:
-/// when somebody switches semi-sync off, mysqld says OK for whatever waits.
+/// The transactions that an open primary has confirmed and no running acker has received. An absent acker may have
+/// acknowledged them, or none did: when semi-sync is switched off, mysqld confirms all waiting commits.
 pub fn confirmed_alone(situation: &Situation<'_>, primary: &TabletAlias) -> Option<GtidSet> {
     let report = situation.answer(primary)?;
-    // Until it has opened in this life, it may have what nobody was told of.
+    // Until the primary has opened since its last start, it may have commits that were never confirmed to a client.
     if report.serving != Some(situation.record().epoch) {
         return None;
     }
@@ -175,14 +175,14 @@ pub fn confirmed_alone(situation: &Situation<'_>, primary: &TabletAlias) -> Opti
         .filter(|gtids| !gtids.is_empty())
 }
 
-/// Its own transactions whose commits have returned, and the server that they are of. What waits for acknowledgements is not among them.
+/// The primary's server UUID and its own committed GTIDs. Commits that wait for acknowledgements are not included.
 fn committed(primary: &Report) -> Option<(&str, GtidSet)> {
     let uuid = primary.server_uuid.as_ref()?;
     let executed = &primary.gtid.as_ref()?.executed;
     Some((uuid, executed.of_server(uuid)))
 }
 
-/// Why writes do not return although the primary is not dead, for people to read.
+/// A message for operators that says why writes hang, or soon may, although the primary is not dead.
 pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String> {
     let report = situation.answer(primary)?;
     let Some(failure) = failure(report) else {
@@ -211,9 +211,9 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
     })
 }
 
-/// A hand-over of a primary that is not dead: its disk fails and its writes will hang soon, or they have hung for long without that.
+/// Starts a switchover from a live primary whose disk is failing, or whose writes have long hung on a healthy disk.
 pub fn hand_over(situation: &Situation<'_>, primary: &TabletAlias) -> Option<Verdict> {
-    // What was taken back is not tried again at once.
+    // A switchover that was rolled back is not retried at once.
     if situation.phase_age_ms() < HANDOVER_PAUSE_MS {
         return None;
     }
@@ -242,7 +242,7 @@ fn for_its_disk(
     )
 }
 
-/// Too much to do, or a lock that somebody holds. Elsewhere it may go on; and where it does not, it is not tried again soon.
+/// Starts a switchover if writes hang from overload or a lock. If that does not help, it is not repeated soon.
 fn for_its_load(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -265,7 +265,7 @@ fn for_its_load(
     begin(situation, primary, kind, &why, evidence)
 }
 
-/// The death of a primary with a failing disk that could not hand over in its time.
+/// Considers a primary with a failing disk dead if its switchover has failed or timed out.
 pub fn could_not_hand_over(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -283,7 +283,7 @@ pub fn could_not_hand_over(
     })
 }
 
-/// The disk answers, and takes nothing. One that stalls may go on in a moment.
+/// Whether the primary's disk is full or returns errors. A stalled disk does not count, as it may recover at once.
 fn is_failing(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     let state = situation
         .answer(primary)
@@ -301,12 +301,12 @@ fn failure(report: &Report) -> Option<&WriteFailure> {
     report.write_probe.as_ref()?.failure.as_ref()
 }
 
-/// Over how long it was heard: from the first report that said so to the newest. Silence since then says nothing of writes.
+/// The time from the first report of a condition to the newest report. Later silence is no evidence, so it is excluded.
 fn heard_ms(health: &TabletHealth, since_ms: Option<u64>) -> Option<u64> {
     since_ms.map(|since_ms| health.received_ms.saturating_sub(since_ms))
 }
 
-/// Somebody whom writes could go to and return from.
+/// A promotable acker with a running mysqld and a healthy disk, which could take writes as primary.
 fn healthy_acker<'a>(situation: &Situation<'a>, primary: &TabletAlias) -> Option<&'a TabletAlias> {
     let ackers = &situation.set.value.ackers;
     ackers.iter().find(|acker| {

@@ -12,21 +12,21 @@ use vt_proto::{
 
 use super::{About, CERTIFICATE_SOON_MS, RENEW};
 
-/// Safety needs no clock. But events, lag and restores to a time go by the hosts' clocks.
+/// The clock offset that is reported. Safety needs no clock, but events, lag and point-in-time restores rely on it.
 const CLOCK_OFF_MS: u64 = 2_000;
 const FILES_PERCENT_MAX: u64 = 80;
 const MEMORY_AVAILABLE_PERCENT_MIN: u64 = 3;
 const SWAPPINESS_MAX: u64 = 10;
 
-/// By the alias of their tablets.
+/// The agents' replies about their hosts, by tablet alias.
 pub type Hosts = BTreeMap<String, Host>;
 
-/// One answer of an agent.
+/// One agent's reply to the leader's poll about its host.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Host {
-    /// None: the agent is too old for the question.
+    /// The facts about the host. None: the agent's version is too old to report them.
     pub facts: Option<HostFacts>,
-    /// The leader's clock when it asked, and when it had the answer.
+    /// The leader's clock when it sent the poll, and when it received the reply.
     pub between_unix_ms: (u64, u64),
 }
 
@@ -116,7 +116,7 @@ fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {
         );
     }
     if facts.is_replaced {
-        // After a crash the new mysqld would start unplanned, and it converts the data for good.
+        // A replaced mysqld is a warning: a crash would start the new version, which upgrades the data for good.
         let (severity, next) = match name == "mysqld" {
             true => (
                 Severity::Warning,

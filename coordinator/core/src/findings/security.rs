@@ -87,7 +87,7 @@ mod tests {
     use super::*;
     use crate::{findings::Host, log::command::RecordKey};
 
-    /// Of four tablets and a router, which `change` gets by their numbers.
+    /// The findings for four tablets and a router. `change` edits the security facts of each, given its number.
     fn found(change: impl Fn(usize, &mut SecurityFacts)) -> Vec<String> {
         let keys = ["z-1", "z-2", "z-3", "z-4", "0.0.0.0:15306 https://app:1"];
         let hosts = keys.iter().enumerate().map(|(number, key)| {

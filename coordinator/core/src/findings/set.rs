@@ -14,11 +14,11 @@ use vt_proto::{
 use super::{About, ClusterView};
 use crate::backup::{self, Stocktaking};
 
-/// A write that takes longer is no slow one any more.
+/// A write that takes longer than this is reported as stuck, not merely slow.
 const WRITES_WAIT_MS: u64 = 3_000;
 
 impl<'a> ClusterView<'a> {
-    /// The ackers that hear their primary now.
+    /// The ackers that are currently in contact with their primary and have a healthy disk.
     pub fn acknowledging(self, set: &'a ReplicaSet) -> impl Iterator<Item = &'a TabletAlias> {
         set.ackers.iter().filter(move |alias| {
             let report = self.report(alias).filter(|it| !it.has_bad_disk());
@@ -30,7 +30,7 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// A mysqld serves without its agent too: then its replicas tell.
+    /// Whether the set has a serving primary. mysqld may serve while its agent is silent; then its ackers decide.
     pub fn has_primary(self, set: &'a ReplicaSet) -> bool {
         let (Phase::Stable, Some(primary)) = (&set.phase, &set.primary) else {
             return matches!(set.phase, Phase::Switching { .. });
@@ -53,7 +53,7 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
     let state = sight.core.state();
     let is_filled = crate::log::moves::cloning_into(state, name).is_some();
     if (is_filled || state.follows.contains_key(name)) && set.phase == Phase::Forming {
-        // It has no primary until it opens; its tablets have findings of their own.
+        // A set that follows a server or is being cloned has no primary by design. Its tablets have their own findings.
     } else if !sight.has_primary(set) {
         let why = blocked
             .as_deref()
@@ -107,7 +107,7 @@ pub(super) fn look(sight: ClusterView<'_>, set: &ReplicaSet, about: &mut About<'
     shared_account(sight, name, about);
 }
 
-/// Routers go by the last report of each tablet, also of a silent one, and so does this.
+/// Reports agents too old to create user accounts. Like routers, it uses each tablet's last report, however old.
 fn shared_account(sight: ClusterView<'_>, name: &ReplicaSetName, about: &mut About<'_>) {
     if sight.core.state().users.is_empty() {
         return;

@@ -12,7 +12,7 @@ use vt_proto::{
 use super::ClusterView;
 use crate::consensus::member::Part;
 
-/// Why not; empty if it may. None for a host that has no tablet and no coordinator.
+/// The reasons against stopping a host; empty if it may stop. None for a host with no tablet and no coordinator.
 pub fn objections_to_stop(
     sight: ClusterView<'_>,
     host: &str,
@@ -86,7 +86,7 @@ fn objection_for_mysqld(
     })
 }
 
-/// A drained tablet may be stopped at any moment, and a drained primary takes one of the replicas as its successor.
+/// Objects if too few ackers would remain. Drained tablets may stop any time; a drained primary needs a successor.
 fn objection_for_drains(
     sight: ClusterView<'_>,
     set: &ReplicaSet,
@@ -105,7 +105,7 @@ fn objection_for_drains(
     ))
 }
 
-/// mysqld keeps serving, but a failover needs the agent's answer. So the replica set must not be short of a tablet already.
+/// Checks stopping only the agent. mysqld keeps serving, but failovers need the agent, so no tablet may be missing.
 fn objection_for_agent(
     sight: ClusterView<'_>,
     set: &ReplicaSet,
@@ -118,7 +118,7 @@ fn objection_for_agent(
     };
     let tablets = sight.tablets(&set.name).map(|it| &it.alias);
     let (own, others): (Vec<_>, Vec<_>) = tablets.partition(|it| own.contains(it));
-    // A replica set that is forming serves nobody, and a restart may be what a broken tablet needs.
+    // A replica set that is still forming serves no clients, and a broken tablet may need the restart.
     if set.phase == Phase::Forming || !own.into_iter().any(is_up) {
         return None;
     }

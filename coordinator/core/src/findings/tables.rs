@@ -13,7 +13,7 @@ use crate::log::{command::RecordKey, state::State};
 
 pub type TableProblems = BTreeMap<KeyspaceName, Vec<TableProblem>>;
 
-/// Those of keyspaces that are deleted meanwhile are left out.
+/// The findings for the tables' problems, without those of keyspaces that have been deleted since the check.
 pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
     let mut all = Vec::new();
     for (keyspace, problems) in problems

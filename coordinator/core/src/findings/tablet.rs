@@ -9,9 +9,9 @@ use vt_proto::{
 
 use super::{About, ClusterView};
 
-/// As in docs/alerts.yml.
+/// The replica lag above which a finding is raised, the same as in docs/alerts.yml.
 const LAG_MS_MAX: u64 = 10_000;
-/// As long as `vtctl schema apply` waits for a table.
+/// The lock wait above which a finding is raised: as long as `vtctl schema apply` waits for a table.
 const LOCK_WAIT_MS_MAX: u64 = 10_000;
 const DISK_FREE_BYTES_MIN: u64 = 5_000_000_000;
 
@@ -124,7 +124,7 @@ fn disk(report: &Report, about: &mut About<'_>) {
     }
 }
 
-/// Only the first cause: a mysqld that is down does not replicate either.
+/// Reports only the first cause of a tablet's trouble: a mysqld that is down does not replicate either.
 fn server(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
     let alias = &report.tablet.alias;
     let next = || {

@@ -9,25 +9,25 @@ use crate::log::{apply::remembered, command::Command, refusal::Refusal, state::S
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     pub request_id: String,
-    /// The caller gave the id, so an earlier message with the same one may still be on its way.
+    /// The caller chose the request id, so an earlier attempt with the same id may still be in flight.
     pub named: bool,
-    /// The group confirms that what is known here is the newest. Otherwise another member may have shown more already, and a refusal
-    /// must not stand for ever on that.
+    /// The group has confirmed that this leader's state is the newest. Without that, a refusal could rest on stale
+    /// state, and must not be stored for good.
     pub confirmed: bool,
 }
 
-/// What is to be done.
+/// How to handle one attempt of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// The same request was answered before.
+    /// The same request was answered before, with this outcome.
     Done(Result<Revision, Refusal>),
-    /// The command; or a refusal, where it is to stand.
+    /// Propose this command. It may be a refusal that is to be stored.
     Propose(Command),
-    /// To be confirmed by the group, unless it is already; then to be told.
+    /// Return this refusal, after the group has confirmed that the state is current, unless it already has.
     Refuse(Refusal),
 }
 
-/// Plans it from a leader's state; `make` makes the command from that.
+/// Decides how to handle an attempt, from the leader's state. `make` builds the request's command.
 pub fn plan(
     state: &State,
     attempt: &Attempt,
@@ -53,7 +53,7 @@ mod tests {
     use crate::log::{apply::apply, format};
 
     #[test]
-    fn a_refusal_stands_only_if_it_has_a_name_and_is_of_the_newest_state() {
+    fn a_refusal_is_stored_only_if_the_caller_chose_the_id_and_the_state_is_confirmed() {
         for (format, named, confirmed, stands) in [
             (format::REFUSALS, true, true, true),
             (format::REFUSALS, true, false, false),
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_answered_is_not_made_again() {
+    fn an_answered_request_gets_its_stored_outcome_and_is_not_built_again() {
         let mut state = State {
             format: format::REFUSALS,
             ..State::default()

@@ -20,10 +20,10 @@ use crate::{
     },
 };
 
-/// No period of a policy is longer.
+/// The maximum for any period in a backup policy.
 const PERIOD_MS_MAX: u64 = 100 * 365 * DAY_MS;
 
-/// What the leader knows when an operator asks.
+/// The leader's state, against which operators' requests are validated.
 #[derive(Clone, Copy)]
 pub struct LeaderView<'a> {
     pub state: &'a State,
@@ -32,7 +32,7 @@ pub struct LeaderView<'a> {
     pub now: Now,
 }
 
-/// What an operator does to one backup.
+/// An operator's action on one backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupChange {
     Verify,
@@ -41,7 +41,7 @@ pub enum BackupChange {
 }
 
 impl<'a> LeaderView<'a> {
-    /// A replica set that is backed up, or was until it was deleted.
+    /// The backup context of a replica set that is backed up, or was until it was deleted.
     pub fn scene(&self, set: &ReplicaSetName) -> Result<BackupContext<'a>, Refusal> {
         if !is_deleted(self.state, set) {
             the_set(self.state, Some(set))?;
@@ -106,7 +106,7 @@ impl<'a> LeaderView<'a> {
         Ok(commit)
     }
 
-    /// Forgets a store and the backups in it.
+    /// Deletes the records of a store and of the backups in it.
     pub fn remove_store(&self, name: &StoreName) -> Result<Commit, Refusal> {
         self.store(Some(name))?;
         let mut commit = Commit::default();
@@ -176,7 +176,7 @@ impl<'a> LeaderView<'a> {
         Ok(sets)
     }
 
-    /// The policy of a set as it is, or as it begins in a store. The lineage stays the same in every store.
+    /// A set's current backup policy, or its initial policy in a new store. The lineage stays the same in every store.
     fn policy(
         &self,
         set: &ReplicaSetName,
@@ -197,7 +197,7 @@ impl<'a> LeaderView<'a> {
         })
     }
 
-    /// Changes the rules of these sets. What is so already stays as it is.
+    /// Changes the backup rules of these replica sets. Those whose rules already match are left unchanged.
     pub fn set_rules(
         &self,
         sets: &[ReplicaSetName],
@@ -251,7 +251,7 @@ impl<'a> LeaderView<'a> {
         Ok(commit)
     }
 
-    /// The replica set that a word names: by its name, by a tablet, or by a shard as `keyspace/range`.
+    /// Finds a replica set by its name, by a tablet's alias, or by a shard as `keyspace/range`.
     pub fn target(&self, word: &str) -> Result<(ReplicaSetName, Option<TabletAlias>), Refusal> {
         let state = self.state;
         let set = word.parse::<ReplicaSetName>().ok();
@@ -259,7 +259,7 @@ impl<'a> LeaderView<'a> {
             .parse::<TabletAlias>()
             .ok()
             .and_then(|it| state.tablets.get(&it));
-        // Vitess calls the only shard 0.
+        // Vitess names the only shard of a keyspace `0`.
         let shard = word
             .strip_suffix("/0")
             .map_or(word.to_owned(), |keyspace| format!("{keyspace}/-"));
@@ -390,7 +390,7 @@ impl<'a> LeaderView<'a> {
     }
 }
 
-/// For the audit, where 0 means none.
+/// Describes a backup policy for the audit log. A period of 0 means none.
 fn described(policy: &BackupPolicy) -> String {
     let rules = &policy.rules;
     let log_ms = if rules.archive { rules.log_ms } else { 0 };

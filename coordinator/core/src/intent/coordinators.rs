@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// A new coordinator at an address. It votes when it has joined, from an empty data directory, and caught up.
+/// Adds a coordinator at `address`. It votes once it has joined, with an empty data directory, and caught up.
 pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<Command, Refusal> {
     let new = newcomer(state, address);
     let key = RecordKey::Coordinator(new.id);
@@ -31,7 +31,7 @@ pub fn add(state: &State, address: &str, request_id: &str, now: Now) -> Result<C
     checked(state, command(request_id, vec![change], event))
 }
 
-/// A coordinator is to leave the group, for good: its id and its directory do not come back.
+/// Removes a coordinator from the group for good. Its id and its data directory cannot be used again.
 pub fn remove(state: &State, id: u64, request_id: &str, now: Now) -> Result<Command, Refusal> {
     let change = leave(state, id)?;
     let message = format!("coordinator {id} is being removed from the group");
@@ -39,7 +39,7 @@ pub fn remove(state: &State, id: u64, request_id: &str, now: Now) -> Result<Comm
     checked(state, command(request_id, vec![change], event))
 }
 
-/// One leaves and another joins, as one wish: the group changes from the old to the new in one step, when the new one is ready.
+/// Replaces a coordinator in one request. The membership changes in a single step, when the new one is ready.
 pub fn replace(
     state: &State,
     id: u64,
@@ -48,7 +48,7 @@ pub fn replace(
     now: Now,
 ) -> Result<Command, Refusal> {
     let mut leave = leave(state, id)?;
-    // A lost host often comes back under its old address; who leaves keeps none that another one needs.
+    // A replacement often reuses the lost host's address, so the leaving record gets a dummy address.
     if let Some(RecordValue::Coordinator(old)) = &mut leave.value
         && old.address == address
         && !old.directory_id.is_empty()
@@ -66,7 +66,7 @@ pub fn replace(
     checked(state, command(request_id, vec![leave, join], event))
 }
 
-/// Where the others find a coordinator from now on; its data have moved with it.
+/// Changes the address of a coordinator that has moved together with its data directory.
 pub fn set_address(
     state: &State,
     id: u64,
@@ -132,7 +132,7 @@ fn leave(state: &State, id: u64) -> Result<Change, Refusal> {
     Ok(Change::put(old.revision, RecordValue::Coordinator(new)))
 }
 
-/// What applying would refuse is refused here, so that it costs no log entry where the caller gave no request id.
+/// Refuses now what `apply` would refuse, so that a request without a caller's id costs no log entry.
 fn checked(state: &State, command: Command) -> Result<Command, Refusal> {
     apply::check(state, &command).map(|()| command)
 }
@@ -147,7 +147,7 @@ mod tests {
         unix_ms: 2,
     };
 
-    /// Coordinators 1 to `count`, each in its directory.
+    /// A state with coordinators 1 to `count`, each with a registered data directory.
     fn group(count: u64) -> State {
         let member = |id| Coordinator {
             id,
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_handed_out_once() {
+    fn coordinator_ids_are_not_reused() {
         let mut state = group(3);
         let made = add(&state, "new:1", "a", NOW);
         assert_eq!(made.as_ref().unwrap().events[0].subject, "coordinator/4");
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_that_cannot_be_is_refused_with_the_reason() {
+    fn an_invalid_coordinator_request_is_refused_with_the_reason() {
         let mut state = group(3);
         let made = add(&state, "host-2:1", "a", NOW);
         refused(&mut state, made, "host-2:1 is that of coordinator 2");
@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_at_most_seven() {
+    fn a_group_has_at_most_seven_coordinators() {
         let mut state = group(7);
         let made = add(&state, "new:1", "a", NOW);
         refused(&mut state, made, "at most 7");
     }
 
     #[test]
-    fn one_takes_the_place_of_another_at_the_same_address_too() {
+    fn a_coordinator_can_be_replaced_at_a_new_or_at_the_same_address() {
         for address in ["new:1", "host-2:1"] {
             let mut state = group(3);
             let made = replace(&state, 2, address, "a", NOW);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_changes_alone() {
+    fn changing_the_address_of_a_coordinator_keeps_its_directory_id() {
         let mut state = group(3);
         let made = set_address(&state, 2, "moved:7", "a", NOW);
         done(&mut state, made).unwrap();

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Refuses while any tablet of their replica sets is drained, so that two playbooks take turns.
+/// Refuses a drain while any tablet of the same replica sets is drained, so that two playbooks take turns.
 pub fn check_exclusive_drain(state: &State, aliases: &[TabletAlias]) -> Result<(), Refusal> {
     let set_of = |alias| Some(&state.tablets.get(alias)?.value.replica_set);
     let sets = Vec::from_iter(aliases.iter().filter_map(set_of));
@@ -29,7 +29,7 @@ pub fn check_exclusive_drain(state: &State, aliases: &[TabletAlias]) -> Result<(
     }
 }
 
-/// The tablets of one host are drained, or no longer. What is so already stays as it is.
+/// Drains or undrains the tablets of one host. Tablets that are already in that state are left unchanged.
 pub fn set_drained(
     state: &State,
     aliases: &[TabletAlias],
@@ -65,7 +65,7 @@ pub fn set_drained(
             }
             _ => continue,
         };
-        // Told where the consequences are told.
+        // The event's subject is the replica set, like that of the switchover which may follow.
         let set = RecordKey::ReplicaSet(tablet.value.replica_set.clone());
         let message = format!("{alias} {what}");
         command.changes.push(change);

@@ -29,12 +29,12 @@ use crate::{
     },
 };
 
-/// In MySQL's error 1045 for a login without a password.
+/// Text that MySQL's error 1045 contains after a login without a password.
 const NO_PASSWORD: &str = "(using password: NO)";
 
 impl<'a> LeaderView<'a> {
-    /// Begins to follow; or, for the same server and dump, takes another login and how far the import is. The password is only checked:
-    /// the command does not have it.
+    /// Starts following a server or, for the same server and dump, updates the login and the import's progress. The
+    /// password is only validated; it is not stored in the command.
     pub fn follow(&self, asked: &Follow, request_id: &str) -> Result<Command, Refusal> {
         Follow::validate(None, asked).map_err(|reason| Refusal::Invalid { reason })?;
         let asked = &asked.clone().without_password();
@@ -73,7 +73,7 @@ impl<'a> LeaderView<'a> {
             ),
         };
         let key = RecordKey::ReplicaSet(name.clone());
-        // A new revision of the set makes a new generation of its orders.
+        // Rewriting the replica set's record gives its desired states a new generation.
         changes.push(Change::put(
             state.revision_of(&key),
             RecordValue::ReplicaSet(set),
@@ -87,7 +87,7 @@ impl<'a> LeaderView<'a> {
         ))
     }
 
-    /// The keyspaces, and the first record.
+    /// Builds the changes that create the keyspaces, and the initial `Follow` record.
     fn begin(&self, asked: &Follow) -> Result<(Vec<Change>, Follow), Refusal> {
         let (state, name) = (self.state, &asked.set);
         if let Some(shard) = self.members.shards_of(state, name).next() {
@@ -109,7 +109,7 @@ impl<'a> LeaderView<'a> {
                 "replica set {name} has backups: use a new replica set, and back it up once it is open"
             ));
         }
-        // Agents of the first version do not say which MySQL they run.
+        // Agents of the first release do not report their MySQL version.
         let is_old = |it: &&Report| it.mysqld == MysqldState::Running && it.mysql_version.is_none();
         if let Some(report) = self.reports(name).find(is_old) {
             let alias = &report.tablet.alias;
@@ -143,7 +143,7 @@ impl<'a> LeaderView<'a> {
         Ok((changes, follow))
     }
 
-    /// The set without a primary, in an epoch that none of its tablets has promised.
+    /// The replica set's record without a primary, in an epoch that none of its tablets has promised.
     fn closed(&self, set: &ReplicaSet, follow: &Follow) -> Result<ReplicaSet, Refusal> {
         let name = &set.name;
         let primary = match (&set.phase, &set.primary) {
@@ -166,7 +166,7 @@ impl<'a> LeaderView<'a> {
                 return refuse(format!("{alias} lacks rows of the dump: try again"));
             }
             if let Position::Gtids(dumped) = dump {
-                // Replication would leave these out, and the dump does not have them.
+                // Replication would skip transactions already applied beyond the dump, which lacks them.
                 let beyond = follow.base.subtract(dumped);
                 if dumped
                     .sources()
@@ -206,7 +206,7 @@ impl<'a> LeaderView<'a> {
         )
     }
 
-    /// What keeps a following set from opening. Tablets that wait for the same are named together.
+    /// The reasons why a following replica set cannot open yet. Tablets with the same reason are listed together.
     pub fn in_the_way(&self, follow: &Follow) -> Vec<String> {
         if follow.is_loading() {
             return vec!["the dump is not imported yet: if `vtctl replica-set create` has ended, run it again".to_owned()];
@@ -255,13 +255,13 @@ impl<'a> LeaderView<'a> {
                     .to_owned(),
             );
         } else if ends.windows(2).any(|pair| pair[0].1 != pair[1].1) {
-            // Without GTIDs this is the only sign that one of them has left a transaction out, or applied it twice.
+            // Without GTIDs, this is the only sign that a tablet has skipped a transaction or applied it twice.
             all.push("the tablets count different numbers of transactions: delete those whose mysqld has crashed meanwhile".to_owned());
         }
         all
     }
 
-    /// Lets the set choose a primary.
+    /// Stops following the old server, so that the replica set can choose a primary.
     pub fn open_following(
         &self,
         set: &ReplicaSetName,
@@ -284,7 +284,7 @@ impl<'a> LeaderView<'a> {
         )
     }
 
-    /// The keyspaces go too: their rows are out of date from now on.
+    /// Abandons following a server. The keyspaces are deleted too, because their rows are out of date from now on.
     pub fn forget_following(
         &self,
         set: &ReplicaSetName,
@@ -330,7 +330,7 @@ impl<'a> LeaderView<'a> {
     }
 }
 
-/// The record after a further request.
+/// The updated `Follow` record after a repeated request for the same server, databases and dump.
 fn go_on(known: &Follow, asked: &Follow) -> Result<Follow, Refusal> {
     if (&known.source, &known.databases, &known.dump)
         != (&asked.source, &asked.databases, &asked.dump)

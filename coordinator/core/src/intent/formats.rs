@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// The command, and what raises the group's format for it. `understood` gives the newest format that a coordinator has named.
+/// Extends the command to raise the group's format if needed. `understood` gives a coordinator's newest format.
 pub fn within_format(
     state: &State,
     health: &Health,
@@ -30,7 +30,7 @@ pub fn within_format(
         return Ok(command);
     }
     if command.changes.iter().any(codec::has_wide_name) {
-        // Agents of the first version do not say which MySQL they run.
+        // Agents of the first release do not report their MySQL version.
         let mut tablets = health
             .tablets()
             .filter(|(alias, _)| state.tablets.contains_key(alias));
@@ -48,7 +48,7 @@ pub fn within_format(
         .iter()
         .any(|it| grants_first_table(state, it))
     {
-        // Its server would not know the user's new password, so the user could not log in there at all.
+        // An older agent's mysqld would not get the user's new password, so the user could not log in there at all.
         let mut tablets = health.tablets();
         let old = tablets.find(|(alias, it)| {
             state.tablets.contains_key(alias) && !it.report.has_keyspace_accounts
@@ -82,8 +82,8 @@ pub fn within_format(
     Ok(command)
 }
 
-/// Whether the command is large, or begins a sharding whose switch will be. The leader switches by itself, and cannot
-/// raise the format then.
+/// Whether the command is large, or starts a sharding whose switch will be. The leader commits that switch on its own,
+/// and cannot raise the format then.
 fn needs_large_commands(state: &State, command: &Command) -> bool {
     let is_large = |command: &Command, more_bytes: usize| {
         command.changes.len() + state.coordinators.len() > CHANGES_MAX
@@ -93,7 +93,7 @@ fn needs_large_commands(state: &State, command: &Command) -> bool {
     let has_large_switch = |change: &Change| match &change.value {
         Some(RecordValue::Workflow(new)) if !state.workflows.contains_key(&new.id) => {
             new.layout(false).is_some_and(|(_, before)| {
-                // The way back writes the old vschema's records.
+                // A switch back writes the old vschema's records.
                 let bytes = before.iter().map(|(table, spec)| table.len() + spec.len());
                 is_large(&switch_of(state, new), bytes.sum())
             })
@@ -103,7 +103,7 @@ fn needs_large_commands(state: &State, command: &Command) -> bool {
     is_large(command, 0) || command.changes.iter().any(has_large_switch)
 }
 
-/// Whether it gives rights on a table to a user who has none.
+/// Whether the change grants table-level rights to a user who has none so far.
 fn grants_first_table(state: &State, change: &Change) -> bool {
     let Some(RecordValue::User(user)) = &change.value else {
         return false;

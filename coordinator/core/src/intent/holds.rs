@@ -16,7 +16,7 @@ use crate::{
 
 const REASON_BYTES_MAX: usize = 500;
 
-/// Holds a replica set for so long; zero ends its hold.
+/// Pauses a replica set's failovers for `duration_ms`. Zero ends the pause.
 pub fn set_hold(
     state: &State,
     set: &ReplicaSetName,

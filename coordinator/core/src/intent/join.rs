@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Binds the data directory of a coordinator that has none yet. None: it is bound to this one already.
+/// Records the data directory id of a coordinator that has none yet. None: it already has this id.
 pub fn join(
     state: &State,
     id: u64,
@@ -52,7 +52,7 @@ pub fn join(
         ..old.clone()
     };
     let change = Change::put(record.revision, RecordValue::Coordinator(new));
-    // The same for every attempt at the same record: one that lost against a change of it must not be the last.
+    // The request id includes the record's revision, so that an attempt that hit a conflict can be retried.
     let request_id = format!("join-{id}-{directory_id}-{}", record.revision);
     Ok(Some(command(&request_id, vec![change], event)))
 }
@@ -63,7 +63,7 @@ mod tests {
     use crate::log::apply::apply;
 
     #[test]
-    fn a_directory_is_bound_once() {
+    fn a_coordinator_can_join_with_only_one_data_directory() {
         let record = |id, directory: &str, standing| Coordinator {
             id,
             address: format!("c{id}:1"),
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lost_against_a_change_of_the_record_joins_when_it_asks_again() {
+    fn a_join_that_conflicts_with_a_change_of_the_record_succeeds_when_retried() {
         let record = |address: &str| Coordinator {
             id: 1,
             address: address.to_owned(),

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// The audit of an order to remove them.
+/// Builds the command that audits a request to remove saved lost transactions.
 pub fn forget_lost(
     state: &State,
     alias: &TabletAlias,
@@ -24,7 +24,7 @@ pub fn forget_lost(
     let Some(tablet) = state.tablets.get(alias) else {
         return missing(format!("there is no tablet {alias}"));
     };
-    // Told where it was told that they are kept.
+    // The event's subject is the replica set, like that of the event which reported these transactions.
     let set = RecordKey::ReplicaSet(tablet.value.replica_set.clone());
     let message = format!(
         "removal was requested of the lost transactions {gtids}, saved on the host of {alias} in {directory}"

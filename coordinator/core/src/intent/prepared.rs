@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// The tablet that has them.
+/// The tablet that holds the replica set's prepared transactions, which is its primary.
 pub fn holder(state: &State, name: &ReplicaSetName) -> Result<TabletAlias, Refusal> {
     let Some(set) = state.replica_sets.get(name) else {
         return missing(format!(
@@ -31,7 +31,7 @@ pub fn holder(state: &State, name: &ReplicaSetName) -> Result<TabletAlias, Refus
     }
 }
 
-/// The audit of an order to end one.
+/// Builds the command that audits a request to commit or roll back a prepared transaction.
 pub fn end_prepared(
     state: &State,
     name: &ReplicaSetName,

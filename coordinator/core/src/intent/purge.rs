@@ -15,13 +15,13 @@ use crate::{
     },
 };
 
-/// The primary that is to drop them, if they may be dropped.
+/// The primary that is to drop a deleted keyspace's schemas, or a refusal if they must not be dropped.
 pub fn purger(
     state: &State,
     name: &KeyspaceName,
     set: &ReplicaSetName,
 ) -> Result<TabletAlias, Refusal> {
-    // Servers with lower_case_table_names take both spellings for one schema.
+    // Servers with lower_case_table_names treat names that differ only in case as one schema.
     let mut served = state.keyspaces.keys();
     if let Some(served) = served.find(|it| it.as_str().eq_ignore_ascii_case(name.as_str())) {
         return refuse(format!(

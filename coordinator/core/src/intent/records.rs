@@ -27,10 +27,10 @@ use crate::{
 
 use super::refuse;
 
-/// Length of a table's name: that of MySQL.
+/// The maximum length of a table name, the same as in MySQL.
 const TABLE_NAME_LENGTH_MAX: usize = 64;
 
-/// The changes as one command, or why they are none in any state of the records they name.
+/// Builds one command from the changes. Refuses those that are invalid whatever the records' current revisions are.
 pub fn write_records(
     state: &State,
     changes: &[Change],
@@ -114,7 +114,7 @@ fn check_vschemas(state: &State, changes: &[Change]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Shards come and go with their keyspace: rows do not move because a record does. Those that come with it own every id once.
+/// Shards are created and deleted only with their keyspace, as no rows would move. They must cover each id once.
 fn check_shards(state: &State, changes: &[Change]) -> Result<(), Refusal> {
     let of = |change: &Change| match &change.key {
         RecordKey::Shard(keyspace, _) => Some(keyspace.clone()),
@@ -162,7 +162,7 @@ fn deletes_shard_alone(changes: &[Change], keyspace: &KeyspaceName) -> bool {
         .any(|change| change.key == key && change.value.is_none())
 }
 
-/// The audit of a write. Vschema tables are left out: tools write them by the thousand, and the audit's room is for decisions.
+/// The audit events of a write. Vschema tables are left out: tools write thousands, which would displace other events.
 fn events(changes: &[Change], now: Now) -> Vec<AuditEvent> {
     let audited = changes
         .iter()

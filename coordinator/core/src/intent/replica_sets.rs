@@ -82,7 +82,7 @@ impl LeaderView<'_> {
         }
     }
 
-    /// A move that only waits for this replica set to drop its copy would otherwise never end.
+    /// Finishes moves that only wait for the deleted replica set to drop its copy. They would otherwise never end.
     fn finish_moves(&self, name: &ReplicaSetName) -> Result<Commit, Refusal> {
         let (
             Self {

@@ -33,17 +33,17 @@ pub enum What {
     ReplicaSet(ReplicaSetName),
 }
 
-/// An operator's request.
+/// An operator's restore request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wish {
     pub what: What,
-    /// Tablets that have data may set them aside.
+    /// Allows tablets that have data to move it aside.
     pub replace: bool,
-    /// Tablets that do not answer are deleted.
+    /// Allows tablets that do not answer to be deleted.
     pub accept_loss: bool,
 }
 
-/// What the leader has looked up for a request.
+/// The restore points and other data that the leader has looked up for a restore request.
 #[derive(Clone, Debug, Default)]
 pub struct Planned {
     pub points: BTreeMap<ReplicaSetName, RestorePoint>,
@@ -88,7 +88,7 @@ impl Planned {
         }
     }
 
-    /// Routing follows restored tables to another layout only while their workflow runs.
+    /// Refuses a restore to a time when the shards were different or elsewhere, unless routing can still follow that.
     fn check_layouts(
         state: &State,
         set: &ReplicaSetName,
@@ -125,7 +125,7 @@ impl Planned {
 }
 
 impl<'a> LeaderView<'a> {
-    /// The shards of a keyspace that is to be restored, on the replica sets that had them at this time. Without one: now.
+    /// The shards of the keyspace to restore, on the replica sets that had them at `time_ms`, or now if that is None.
     pub fn shards_at(
         &self,
         wish: &Wish,
@@ -282,8 +282,8 @@ impl<'a> LeaderView<'a> {
         Ok(commit)
     }
 
-    /// Where the new keyspace gets its shards: where the live one had them, or, if those hosts are gone, where it has
-    /// the first of them today.
+    /// Places the new keyspace's shards where the live keyspace had them or, if those hosts are gone, on the replica
+    /// set that has the first of them today.
     fn placed(&self, side: &SideCopy, past: &[Shard]) -> Result<Vec<Shard>, Refusal> {
         let mut placed = past.to_vec();
         for Shard {
@@ -366,8 +366,8 @@ impl<'a> LeaderView<'a> {
     }
 }
 
-/// A keyspace that was deleted has lost its history, and cannot be created again on a deleted replica set. By naming a
-/// backup of that `set`, an operator says that the keyspace was there.
+/// Assigns the shards to a deleted replica set whose backup the operator has named. A deleted keyspace has lost its
+/// history and cannot be recreated on that `set`, so naming the backup is the only evidence that it was there.
 fn recall_deleted_home(state: &State, shards: &mut [Shard], set: &ReplicaSetName) {
     if retired::is_deleted(state, set) && shards.iter().all(|it| it.replica_set != *set) {
         for shard in shards {

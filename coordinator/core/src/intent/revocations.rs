@@ -17,18 +17,18 @@ use crate::{
     },
 };
 
-/// Every routing snapshot has the list.
+/// The maximum number of revocations. It is limited because every routing snapshot contains the list.
 const REVOCATIONS_MAX: usize = 10_000;
 const TEXT_BYTES_MAX: usize = 500;
-/// Records of expired links that one command drops.
+/// The maximum number of records of expired links that one command deletes.
 const DROPPED_MAX: usize = 100;
 
-/// A coordinator, as the leader has just found it.
+/// A coordinator and its certificate, as the leader has just checked them.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub id: u64,
     pub is_voter: bool,
-    /// The certificate that it presents now. None: it cannot be reached.
+    /// The certificate that the coordinator presents now. None: it cannot be reached.
     pub certificate: Option<RevokedId>,
 }
 
@@ -90,7 +90,7 @@ pub fn revoke(
     ))
 }
 
-/// A link's id is checked too: it is in the same list, and may be a certificate's by mistake.
+/// Refuses to lock out the caller or the majority. A link's id is checked too: it may be a certificate's by mistake.
 fn check_lockout(state: &State, request: &Request) -> Result<(), Refusal> {
     let id = &request.revocation.id;
     if *id == request.caller {
@@ -102,7 +102,7 @@ fn check_lockout(state: &State, request: &Request) -> Result<(), Refusal> {
     if state.revocations.contains_key(&request.caller) {
         return refuse("your own certificate has just been revoked".to_owned());
     }
-    // A member that did not answer may have this very certificate, so it never counts.
+    // A member that did not answer may have this very certificate, so it does not count towards the majority.
     let remains = |member: &&Member| {
         let certificate = member.certificate.as_ref();
         certificate.is_some_and(|it| it != id && !state.revocations.contains_key(it))

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// In the whole cluster. Each router gets them all.
+/// The maximum number of routing rules in the whole cluster. Each router gets them all.
 const RULES_MAX: usize = 10_000;
 
 /// Replaces all routing rules.
@@ -86,7 +86,7 @@ pub fn apply_routing_rules(
     whole(command(request_id, changes.collect(), event))
 }
 
-/// The keyspace that keeps a rule: that of the name it is for, else that of its target.
+/// The keyspace that stores a rule: that of the redirected name, or else that of the rule's target.
 fn home(rule: &RoutingRule) -> Result<KeyspaceName, String> {
     let from = match rule.from_table.rsplit_once('@') {
         Some((name, "primary" | "replica" | "rdonly")) => name,

@@ -19,10 +19,10 @@ use crate::{
     },
 };
 
-/// More than any cluster has servers; each has a schema of its own.
+/// The maximum number of shards, each with its own schema. It is more than any cluster has servers.
 pub const SHARDS_MAX: u32 = 1_024;
 
-/// A keyspace of so many shards of the same size, which lie evenly on the named replica sets, in their order.
+/// Creates a keyspace with `count` shards of equal size, spread evenly over the named replica sets in their order.
 pub fn create_sharded_keyspace(
     state: &State,
     name: &KeyspaceName,

@@ -26,12 +26,12 @@ const READ_AND_WRITE: Rights = Rights {
 #[derive(Clone, Debug)]
 pub enum SqlUser {
     Recorded(User),
-    /// Not in the records, but in the users file of the router that asks.
+    /// A user from the users file of the requesting router, who has no record.
     Administrator,
 }
 
 impl SqlUser {
-    /// Whether it may see and end the sessions of others.
+    /// Whether the user may see and end other users' sessions.
     pub fn is_administrator(&self) -> bool {
         match self {
             Self::Recorded(user) => user.rights_everywhere().admin,
@@ -39,12 +39,12 @@ impl SqlUser {
         }
     }
 
-    /// Whether it may start, steer and see the online schema changes of a keyspace, whose errors may quote rows.
+    /// Whether the user may start, control and see a keyspace's online schema changes, whose errors may quote rows.
     pub fn may_alter_tables(&self, keyspace: &str) -> bool {
         self.need(DDL, Some(keyspace)).is_ok()
     }
 
-    /// None: in all keyspaces.
+    /// Refuses unless the user has these rights in the keyspace or, for None, in all keyspaces.
     fn need(&self, rights: Rights, keyspace: Option<&str>) -> Result<(), Refusal> {
         let Self::Recorded(user) = self else {
             return Ok(());
@@ -61,7 +61,7 @@ impl SqlUser {
     }
 }
 
-/// Refuses what the user may not do, and what no SQL statement can ask for.
+/// Refuses a request that the user lacks the rights for, or that no SQL statement can produce.
 pub fn check(state: &State, user: &SqlUser, what: &What) -> Result<(), Refusal> {
     match what {
         What::AlterVschema(change) => check_vschema(state, user, change),
@@ -70,7 +70,7 @@ pub fn check(state: &State, user: &SqlUser, what: &What) -> Result<(), Refusal> 
             Some(what) => check_workflow(state, user, what),
             None => refuse("the request is empty".to_owned()),
         },
-        // The router that has a session compares its user.
+        // The router that owns a session checks whether this user may see or end it.
         What::List(_) | What::Find(_) | What::End(_) => Ok(()),
         _ => refuse("an SQL user cannot ask for this".to_owned()),
     }
@@ -80,7 +80,7 @@ fn check_vschema(state: &State, user: &SqlUser, change: &AlterVschema) -> Result
     user.need(DDL, Some(&change.keyspace))?;
     let parsed =
         vt_vschema::AlterVschema::parse(change.statement.as_bytes(), &LexOptions::default());
-    // The change itself refuses what cannot be parsed.
+    // A statement that cannot be parsed is refused later, when the change is built.
     let Ok(Some(parsed)) = parsed else {
         return Ok(());
     };
@@ -122,11 +122,11 @@ fn check_workflow(state: &State, user: &SqlUser, what: &Workflow) -> Result<(), 
         Ok((workflow.keyspace.as_str(), workflow.table().is_some()))
     };
     let (keyspace, is_schema_change) = match what {
-        // The answer has only what `may_alter_tables` allows.
+        // The reply lists only the workflows that `may_alter_tables` allows.
         Workflow::List(request) if request.name.is_empty() => return Ok(()),
         Workflow::List(request) => by_name(&request.name)?,
         Workflow::Change(request) => by_name(&request.name)?,
-        // Who may alter one table must learn whether that needs a workflow.
+        // A user who may alter only one table must still learn whether the change needs a workflow.
         Workflow::Plan(request)
             if let SqlUser::Recorded(user) = user
                 && user.rights_within(&request.keyspace).allow(DDL) =>

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Deletes a tablet that does not answer any more. While a failover needs its answer, `accept_loss` lets it go on without.
+/// Deletes a tablet that no longer answers. `accept_loss` lets a failover that needs its answer continue without it.
 pub fn delete_tablet(
     state: &State,
     health: &Health,
@@ -68,7 +68,7 @@ pub fn delete_tablet(
     Ok(command)
 }
 
-/// The replica set without it. One that has no tablet and no shard left goes too: it was a mistake in somebody's configuration.
+/// Removes the tablet from its replica set. A set left with no tablet or shard was misconfigured, and is deleted.
 fn without(
     state: &State,
     health: &Health,
@@ -84,7 +84,7 @@ fn without(
         return Ok(Change::delete(record.revision, key));
     }
     let mut left = record.value.clone();
-    // An acker goes only where its loss is accepted.
+    // An acker is deleted only if the operator has accepted the loss.
     let is_given_up = left.ackers.remove(alias) && state.format >= format::GIVING_UP;
     left.given_up += u32::from(is_given_up);
     left.locked_out.remove(alias);
@@ -104,7 +104,7 @@ fn without(
     }
 }
 
-/// What may be lost with a tablet, if anything; refused where it has a part that no override takes from it.
+/// Describes what deleting a tablet may lose, if anything. Refuses if it has a role that no override can remove.
 fn loss(
     state: &State,
     health: &Health,
@@ -114,7 +114,7 @@ fn loss(
 ) -> Result<Option<String>, Refusal> {
     let set = &record.value;
     let answers = |alias: &TabletAlias| health.answer(alias, now).is_some();
-    // Of a restored set nobody knows for certain who the former primary was: it counts like any other.
+    // After a topology restore the former primary is not known for certain, so it is treated like any other tablet.
     let is_guess = restored::is_unknown(set) || restored::is_restored(set, alias);
     match (&set.phase, &set.primary) {
         (_, Some(primary)) if primary == alias => {

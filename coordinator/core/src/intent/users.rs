@@ -20,22 +20,22 @@ use crate::{
     },
 };
 
-/// Users of one cluster: each router holds them all.
+/// The maximum number of users in a cluster. Each router holds them all.
 pub const USERS_MAX: usize = 10_000;
-/// Places with rights of one user: one log entry must stay small.
+/// The most keyspaces and tables on which one user can have rights, because a log entry must stay small.
 pub const GRANTS_MAX: usize = 1_000;
 
-/// What is to become of a user; what is not set stays as it is.
+/// The changes to make to a user. A field that is not set leaves that property unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alteration {
     pub password: Option<PasswordHashes>,
     pub granted: Vec<(GrantScope, Rights)>,
     pub revoked: Vec<(GrantScope, Rights)>,
-    /// `Some(None)`: no limit.
+    /// The new connection limit. `Some(None)` removes the limit.
     pub connections_max: Option<Option<u32>>,
-    /// The same.
+    /// The new statement rate limit. `Some(None)` removes the limit.
     pub statements_per_second_max: Option<Option<u32>>,
-    /// `Some(None)`: it needs to show none.
+    /// The client certificate that the user must present. `Some(None)` removes the requirement.
     pub certificate: Option<Option<Certificate>>,
 }
 
@@ -48,7 +48,7 @@ fn check_format(state: &State) -> Result<(), Refusal> {
     }
 }
 
-/// A keyspace that is misspelt would look like a right.
+/// Refuses rights in unknown keyspaces, because a misspelt name would look like a valid grant.
 fn check_places<'a>(
     state: &State,
     places: impl Iterator<Item = &'a GrantScope>,
@@ -98,7 +98,7 @@ fn known_user<'a>(state: &'a State, name: &UserName) -> Result<&'a Versioned<Use
     }
 }
 
-/// As in `read,write in commerce; read in *`.
+/// Formats grants for messages, as in `read,write in commerce; read in *`.
 fn in_words<'a>(grants: impl Iterator<Item = (&'a GrantScope, &'a Rights)>) -> String {
     let words: Vec<String> = grants
         .map(|(place, rights)| format!("{rights} in {place}"))
@@ -109,7 +109,7 @@ fn in_words<'a>(grants: impl Iterator<Item = (&'a GrantScope, &'a Rights)>) -> S
     }
 }
 
-/// What a user must show besides its password.
+/// Describes the user's client certificate requirement for messages.
 fn shown(certificate: Option<&Certificate>) -> String {
     match certificate {
         None => "needs no client certificate".to_owned(),
@@ -120,7 +120,6 @@ fn shown(certificate: Option<&Certificate>) -> String {
     }
 }
 
-/// A new user.
 pub fn create_user(
     state: &State,
     user: User,
@@ -156,7 +155,7 @@ pub fn create_user(
     Ok(command(request_id, vec![change], event))
 }
 
-/// Another password, other rights, another limit, another certificate.
+/// Changes a user's password, rights, limits or certificate requirement.
 pub fn alter_user(
     state: &State,
     name: &UserName,
@@ -220,7 +219,7 @@ pub fn alter_user(
     Ok(command(request_id, vec![change], event))
 }
 
-/// The user is no more; its sessions end.
+/// Deletes a user, which ends its sessions.
 pub fn drop_user(
     state: &State,
     name: &UserName,

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// Mistakes that are named at once.
+/// The maximum number of errors that one refusal lists.
 const NAMED_MAX: usize = 5;
 
 /// Sets the vschema of the named tables of a keyspace; others stay as they are.
@@ -60,8 +60,8 @@ pub fn replace_vschema(
     whole(command)
 }
 
-/// The vschema of a keyspace now, and with these tables applied. None: it has one shard, so no row can be in the wrong one,
-/// or the change will be refused for its size.
+/// A keyspace's vschema before and after these tables are applied. None: it has one shard, so no row can be in the
+/// wrong one, or the change will be refused for its size.
 pub fn vschema_change(
     state: &State,
     keyspace: &KeyspaceName,
@@ -80,7 +80,7 @@ pub fn vschema_change(
     Some((join(parts(state, keyspace)), join(after)))
 }
 
-/// Carries out an ALTER VSCHEMA of a user of the routers: `asked` is its text, and who sent it.
+/// Carries out an SQL user's ALTER VSCHEMA. `asked` is the statement's text and the user's name.
 pub fn alter_vschema(
     state: &State,
     keyspace: &KeyspaceName,
@@ -119,7 +119,7 @@ pub fn alter_vschema(
         tables.push((BESIDES.to_owned(), besides));
     }
     let mut command = replace_vschema(state, keyspace, tables, request_id, now)?;
-    // The record of everything else is always written: it makes two concurrent changes conflict.
+    // The `BESIDES` record is always written, so that two concurrent changes conflict.
     command
         .changes
         .retain(|it| !matches!(&it.key, RecordKey::VschemaTable(_, name) if is_same(name)));
@@ -130,7 +130,7 @@ pub fn alter_vschema(
     Ok(command)
 }
 
-/// Refuses what would lose or hide rows. A keyspace that is not sharded may say whatever it wants, as before there were shards.
+/// Refuses a vschema that would lose or hide rows. An unsharded keyspace may store anything, as in earlier releases.
 fn check<'a>(
     state: &State,
     keyspace: &KeyspaceName,
@@ -186,7 +186,7 @@ fn check<'a>(
     }
 }
 
-/// A table whose rows belong into other shards by the new document.
+/// Finds a table whose rows would belong in other shards under the new vschema.
 fn displaced<'a>(old: &'a Keyspace, new: &Keyspace) -> Option<&'a String> {
     let placement = |keyspace: &Keyspace, name: &String| {
         let table = keyspace.tables.get(name)?;

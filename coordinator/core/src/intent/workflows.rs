@@ -1,4 +1,4 @@
-//! Requests that start and steer workflows, and the refusals that keep other requests out of their way.
+//! Requests that start and control workflows, and the checks that refuse other requests which would conflict with them.
 
 use vt_proto::{
     audit::EventKind,
@@ -25,7 +25,7 @@ use crate::{
     workflow::{self, Situation, kinds},
 };
 
-/// Each takes a process, two connections and a reader of the binary log on its primaries.
+/// The most workflows at once. Each takes a process, two connections and a binary log reader on its primaries.
 const RUNNING_MAX: usize = 16;
 const LABEL_LENGTH_MAX: usize = 64;
 
@@ -71,7 +71,7 @@ pub(super) fn switch_of(state: &State, workflow: &Workflow) -> Command {
 pub fn check_start(state: &State, health: &Health, new: &Workflow) -> Result<(), Refusal> {
     let keyspace = &new.keyspace;
     let is_in_the_way = |it: &&Workflow| match (it.table(), new.table()) {
-        // The new change completes one that has switched.
+        // A change of the same table that has already switched is no conflict: the new change completes it.
         (Some(one), Some(other)) => one == other && !(it.switched && it.phase != Phase::Switching),
         _ => true,
     };
@@ -263,7 +263,7 @@ fn changed(
                 }
                 .to_owned());
             }
-            // Where only some replica sets have switched, either direction is open.
+            // If only some replica sets have switched, a switch in either direction is allowed.
             next.switched ^= is_there;
             (next.switch_wanted, next.force, next.failed_switches) = (true, request.force, 0);
             if !workflow::is_in_doubt(&next) {
@@ -282,7 +282,7 @@ fn changed(
             return Err("has switched: switch back first, or complete it".to_owned());
         }
         Action::Complete | Action::Cancel => {
-            // One primary refuses to drop what it uses. Of several, the others would have dropped theirs by then.
+            // A primary refuses to drop tables in use, but other replica sets would already have dropped theirs.
             let is_known = reports.is_some_and(|all| all.iter().all(|it| it.switched.is_some()));
             let is_spread =
                 next.as_move().is_none() && workflow::sets(situation.state, &next).len() > 1;

@@ -19,18 +19,18 @@ mod rules;
 pub use crate::log::command::CHANGES_MAX;
 pub use rules::validate_change;
 
-/// The limit since [`crate::log::format::LARGE_COMMANDS`]: enough to replace the largest vschema by another.
+/// The most changes in a command since [`crate::log::format::LARGE_COMMANDS`]: enough to replace the largest vschema.
 pub const LARGE_CHANGES_MAX: usize = 32_768;
-/// Audit events in one command.
+/// The maximum number of audit events in one command.
 pub const COMMAND_EVENTS_MAX: usize = 64;
-/// Length of a request id; they are remembered, so they must be small.
+/// The maximum length of a request id. Ids are kept in the state, so they must be small.
 pub const REQUEST_ID_LENGTH_MAX: usize = 128;
 
 /// Applies the log entry at `index`: all changes or, with a refusal, none. A request id that was applied before changes
-/// nothing and returns what it returned then. The state is at `index` afterwards in any case.
+/// nothing and returns its earlier outcome. The state is at `index` afterwards in any case.
 ///
 /// # Panics
-/// If the index is not beyond the one that was applied last: then the log was replayed wrongly and nothing may go on.
+/// If the index is not above the last applied one, which means that the log was replayed wrongly.
 pub fn apply(state: &mut State, index: u64, command: &Command) -> Result<Revision, Refusal> {
     assert!(
         index > state.applied,
@@ -46,7 +46,7 @@ pub fn apply(state: &mut State, index: u64, command: &Command) -> Result<Revisio
     outcome
 }
 
-/// What the request returned when it was applied, if that is still known.
+/// The stored outcome of a request that was applied earlier, if it is still kept.
 pub fn remembered(state: &State, request_id: &str) -> Option<Result<Revision, Refusal>> {
     state.requests.get(request_id).cloned()
 }
@@ -60,7 +60,7 @@ fn remember(state: &mut State, request_id: &str, outcome: Result<Revision, Refus
         .push(request_id.to_owned(), outcome, requests_max(state.format));
 }
 
-/// Why a command would have no effect, if it were applied now.
+/// Returns the refusal that applying the command now would give, without changing the state.
 pub fn check(state: &State, command: &Command) -> Result<(), Refusal> {
     let id_length = command.request_id.len();
     if id_length == 0 || id_length > REQUEST_ID_LENGTH_MAX {
@@ -119,7 +119,7 @@ fn check_one(state: &State, change: &Change) -> Result<(), Refusal> {
 
 fn change(state: &mut State, revision: Revision, command: &Command) -> Revision {
     for change in &command.changes {
-        // What a generation is made of must not shrink when a record that contributed to it goes away.
+        // The replica set gets the new revision, so that its generation does not fall when it loses a record.
         if let Some(set) = set_that_loses(state, change)
             && let Some(set) = state.replica_sets.get_mut(&set)
         {

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::Deref};
 
 use vt_proto::topology::AuditEvent;
 
-/// Events with their sequence numbers, oldest first. To be read as what it is: a queue.
+/// A queue of audit events with their sequence numbers, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Audit {
     events: VecDeque<(u64, AuditEvent)>,
@@ -21,13 +21,13 @@ impl Deref for Audit {
 }
 
 impl Audit {
-    /// Adds the newest.
+    /// Appends an event as the newest.
     pub fn push(&mut self, sequence: u64, event: AuditEvent) {
         self.bytes += bytes(&event);
         self.events.push_back((sequence, event));
     }
 
-    /// Forgets the oldest ones beyond these bounds.
+    /// Drops the oldest events until both limits are met.
     pub(crate) fn trim(&mut self, count_max: usize, bytes_max: usize) {
         while (self.events.len() > count_max || self.bytes > bytes_max)
             && let Some((_, oldest)) = self.events.pop_front()
@@ -37,12 +37,12 @@ impl Audit {
     }
 }
 
-/// What an event of a decision takes at most: GTID sets can be long, and the record has to fit beside them into one entry of the log.
+/// The size limit of a decision's event. GTID sets can be long, and the record must fit into the same log entry.
 pub const EVENT_BYTES_MAX: usize = 48 << 10;
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 const EVIDENCE_BYTES_MAX: usize = 32 << 10;
 
-/// Cuts what is too long; what is left shows that it was cut.
+/// Truncates an event's message and evidence if they are too long, and marks the cut.
 pub fn shorten(event: &mut AuditEvent) {
     cut(&mut event.message, MESSAGE_BYTES_MAX);
     let each = EVIDENCE_BYTES_MAX / event.evidence.len().max(1);
@@ -58,7 +58,7 @@ fn cut(text: &mut String, bytes_max: usize) {
     }
 }
 
-/// What an event takes, without what is the same for all.
+/// The size of an event's texts, without the fixed overhead.
 fn bytes(event: &AuditEvent) -> usize {
     let evidence = event.evidence.iter();
     let evidence: usize = evidence.map(|(name, value)| name.len() + value.len()).sum();

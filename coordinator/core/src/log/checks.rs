@@ -17,9 +17,9 @@ use super::{
     vschema::{BESIDES, parts},
 };
 
-/// Bytes of one schema change.
+/// The maximum size of one schema change's statements.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
-/// More than is added to the audit of an intent to say who asked for it.
+/// The room reserved in a command for adding the caller's identity to its audit events.
 pub(crate) const CALLER_BYTES_MAX: usize = 1_024;
 
 pub(crate) fn refuse<T>(reason: String) -> Result<T, Refusal> {
@@ -35,7 +35,7 @@ pub(crate) fn list(names: impl Iterator<Item: ToString>) -> String {
     names.join(", ")
 }
 
-/// What follows from many records may be more than one entry of the log holds: refused here, where all refusals are.
+/// Refuses a command that changes too many records or bytes to fit into one log entry.
 pub(crate) fn whole(command: Command) -> Result<Command, Refusal> {
     let (count, bytes) = (command.changes.len(), codec::encode_command(&command).len());
     if count > LARGE_CHANGES_MAX || bytes + CALLER_BYTES_MAX > LARGE_PROPOSAL_BYTES_MAX {
@@ -47,7 +47,7 @@ pub(crate) fn whole(command: Command) -> Result<Command, Refusal> {
     Ok(command)
 }
 
-/// The keyspace, or that there is none.
+/// The keyspace's record, or a refusal if it does not exist.
 pub fn known_keyspace<'a>(
     state: &'a State,
     name: &KeyspaceName,
@@ -82,7 +82,7 @@ pub(crate) fn the_set<'a>(
     }
 }
 
-/// The replica set of a new keyspace.
+/// Finds the replica set for a new keyspace, and checks that it can take one.
 pub(crate) fn a_home<'a>(
     state: &'a State,
     name: Option<&ReplicaSetName>,
@@ -122,13 +122,13 @@ pub(crate) fn check_limits(
         limits::check_size(tables, bytes).map_err(invalid)?;
     }
     for (name, spec) in given {
-        // A table stands in the object `tables` of the document.
+        // A table's entry is nested two levels deep, in the document's `tables` object.
         limits::check_depth(spec, if name == BESIDES { 0 } else { 2 }).map_err(invalid)?;
     }
     Ok(())
 }
 
-/// What a change breaks between keyspaces. An error that was there before must not keep people from changing something else.
+/// The new errors between keyspaces that a change causes. Existing errors must not block unrelated changes.
 pub(crate) fn new_errors(before: &Vschema, after: &Vschema) -> Vec<Finding> {
     let mut findings = after.check();
     findings.retain(Finding::is_error);

@@ -14,16 +14,16 @@ use crate::log::{
     state::{State, Versioned},
 };
 
-/// Bytes that cannot be read, and why.
+/// Why a command or state cannot be decoded.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CodecError {
-    /// Not our message at all.
+    /// The bytes are not a valid protobuf message of this type.
     #[error("the {what} cannot be decoded")]
     Malformed {
         what: &'static str,
         source: prost::DecodeError,
     },
-    /// Our message with a field that makes no sense.
+    /// The message was decoded, but has an invalid field.
     #[error("the {what} is invalid")]
     Invalid {
         what: &'static str,
@@ -40,7 +40,7 @@ pub enum CodecError {
     },
 }
 
-/// The lowest format in which a command can be said, apart from its size.
+/// The lowest format that can express a command, ignoring its size.
 pub(crate) fn format_of(command: &Command) -> u32 {
     if command.refusal.is_some() {
         return format::REFUSALS;
@@ -64,7 +64,7 @@ pub(crate) fn format_of(command: &Command) -> u32 {
     needed.max().unwrap_or(format::FIRST)
 }
 
-/// Whether a change names a keyspace as the first version could not.
+/// Whether a change uses a keyspace name that the first release did not allow.
 pub(crate) fn has_wide_name(change: &Change) -> bool {
     match (&change.key, &change.value) {
         (
@@ -83,7 +83,7 @@ pub(crate) fn has_wide_name(change: &Change) -> bool {
     }
 }
 
-/// A member that does not know a field would drop it without a word, and hold another state than the others.
+/// The format that a replica set's fields need. An older member would silently drop unknown ones, and diverge.
 fn of_replica_set(set: &ReplicaSet) -> u32 {
     let fields = [
         (set.leaving.is_some(), format::LEAVING),
@@ -98,7 +98,7 @@ fn of_replica_set(set: &ReplicaSet) -> u32 {
         .unwrap_or(format::FIRST)
 }
 
-/// The bytes of a log entry.
+/// Encodes a command as the data of a log entry.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     if let Some(refusal) = &command.refusal {
         let outcome = Err(refusal.clone());
@@ -128,12 +128,12 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
     message.encode_to_vec()
 }
 
-/// The command that the bytes of a log entry stand for.
+/// Decodes a command from the data of a log entry.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
     command_from(bytes, format::NEWEST)
 }
 
-/// The same for a member that understands formats up to `newest`.
+/// Like [`decode_state`], for a member that supports formats up to `newest`.
 pub(crate) fn command_from(bytes: &[u8], newest: u32) -> Result<Command, CodecError> {
     const WHAT: &str = "log entry";
     let message = wire::Command::decode(bytes)
@@ -164,7 +164,7 @@ fn refusal_from_wire(refused: wire::StoredRequest) -> Result<Command, ConvertErr
     }
 }
 
-/// The bytes of a state for a backup: without the passwords of followed servers, which records of earlier versions have.
+/// Encodes a state for a backup, without the passwords of followed servers that records of earlier versions contain.
 pub fn encode_backup(state: &State) -> Vec<u8> {
     if state.follows.is_empty() {
         return encode_state(state);
@@ -176,10 +176,10 @@ pub fn encode_backup(state: &State) -> Vec<u8> {
     encode_state(&state)
 }
 
-/// The bytes of a state: the same for equal states.
+/// Encodes a state. Equal states give identical bytes.
 pub fn encode_state(state: &State) -> Vec<u8> {
     let events = state.events.iter().cloned();
-    // Coordinators can be there before all of them understand the format that has them.
+    // Coordinator records can exist before the group has the format that introduces them.
     let version = match state.coordinators.is_empty() {
         true => state.format,
         false => state.format.max(format::COORDINATORS),
@@ -205,12 +205,12 @@ pub fn encode_state(state: &State) -> Vec<u8> {
     message.encode_to_vec()
 }
 
-/// The state that the bytes stand for.
+/// Decodes a state from its stored form.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
     state_from(bytes, format::NEWEST)
 }
 
-/// The same for a member that understands formats up to `newest`.
+/// Like [`decode_state`], for a member that supports formats up to `newest`.
 pub(crate) fn state_from(bytes: &[u8], newest: u32) -> Result<State, CodecError> {
     const WHAT: &str = "stored state";
     let message = wire::StoredState::decode(bytes)
@@ -220,7 +220,7 @@ pub(crate) fn state_from(bytes: &[u8], newest: u32) -> Result<State, CodecError>
 }
 
 impl State {
-    /// Equal for equal states, on every member: what coordinators at the same log index compare.
+    /// A hash of the state that is the same on every member. Coordinators at the same log index compare it.
     pub fn hash(&self) -> u64 {
         fingerprint(&encode_state(self))
     }
@@ -247,7 +247,7 @@ fn state_from_wire(message: wire::StoredState) -> Result<State, ConvertError> {
         applied: message.applied_index,
         next_schema_change: message.next_schema_change,
         next_event: message.next_event,
-        // The first format has neither.
+        // The first format stores neither of these two fields.
         next_coordinator: message.next_coordinator.max(1),
         format: message.format.max(format::FIRST),
         ..State::default()

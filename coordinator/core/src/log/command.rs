@@ -7,12 +7,12 @@ pub use crate::log::records::{RecordKey, RecordValue};
 
 use crate::log::{format, refusal::Refusal};
 
-/// Changes in one command: more than any decision needs, and little enough to be applied within a tick.
+/// The most changes in one command: more than any decision needs, and few enough to be applied within a tick.
 pub const CHANGES_MAX: usize = 1_024;
 /// The size limit of an encoded command: several fit in one Raft append message, and storage keeps each in one piece.
 pub const PROPOSAL_BYTES_MAX: usize = 128 << 10;
-/// The limit since [`format::LARGE_COMMANDS`]. The switch of a sharding has the largest vschema three times: the old
-/// and the new one in the workflow's record, and the new one's own records.
+/// The size limit since [`format::LARGE_COMMANDS`]. The switch of a sharding can contain the largest vschema three
+/// times: the old and the new one in the workflow's record, and the new one's own records.
 pub const LARGE_PROPOSAL_BYTES_MAX: usize = 24 << 20;
 
 /// One compare-and-set. `expected` is the record's revision, zero if it must not exist; no value deletes it.
@@ -44,7 +44,7 @@ impl Change {
 }
 
 impl Change {
-    /// The change that travelled or was stored.
+    /// Converts a change from its protobuf form.
     pub fn from_wire(change: wire::RecordChange) -> Result<Self, ConvertError> {
         Ok(Self {
             key: RecordKey::from_wire(change.key)?,
@@ -57,16 +57,16 @@ impl Change {
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// Applied once per id, also when it is proposed again by another leader.
+    /// A command is applied only once for each id, even if another leader proposes it again.
     pub request_id: String,
     pub changes: Vec<Change>,
     pub events: Vec<AuditEvent>,
-    /// Not to be done: remembered as what came of the request. Since [`crate::log::format::REFUSALS`].
+    /// If set, nothing changes and this is stored as the request's outcome. Since [`crate::log::format::REFUSALS`].
     pub refusal: Option<Refusal>,
 }
 
 impl Command {
-    /// Changes, and the audit that explains them.
+    /// Creates a command from changes and the audit events that explain them.
     pub fn new(request_id: String, changes: Vec<Change>, events: Vec<AuditEvent>) -> Self {
         Self {
             request_id,
@@ -76,13 +76,13 @@ impl Command {
         }
     }
 
-    /// Whether it may exceed the limits of earlier formats in a group of this format, which it may raise itself.
+    /// Whether the command may exceed the old size limits: the group's format allows that, or the command raises it.
     pub(crate) fn may_be_large(&self, group_format: u32) -> bool {
         let raises = |change: &Change| matches!(&change.value, Some(RecordValue::Coordinator(it)) if it.formats >= format::LARGE_COMMANDS);
         group_format >= format::LARGE_COMMANDS || self.changes.iter().any(raises)
     }
 
-    /// The refusal of a request; see [`crate::intent::plan`].
+    /// Creates a command that only stores a request's refusal; see [`crate::intent::plan`].
     pub(crate) fn refusal(request_id: String, refusal: Refusal) -> Self {
         Self {
             refusal: Some(refusal.bounded()),

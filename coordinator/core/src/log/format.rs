@@ -16,59 +16,59 @@
 
 /// The first format.
 pub const FIRST: u32 = 1;
-/// Coordinators are records; more requests are remembered, and events within a bound of bytes; a tablet holds its cell.
+/// Adds coordinator records, more stored request ids, a byte limit for events, and a tablet's reference to its cell.
 pub const COORDINATORS: u32 = 2;
-/// What was refused from the leader's state is remembered too.
+/// Adds the storing of refusals that the leader makes before it proposes anything.
 pub const REFUSALS: u32 = 3;
-/// A lost acker leaves the set of ackers, be it by being locked out: part of the same format.
+/// Adds the removal of lost ackers, also by locking them out. Part of the `REFUSALS` format.
 pub const LEAVING: u32 = REFUSALS;
-/// Tablets are drained: part of the same format.
+/// Adds drained tablets. Part of the `REFUSALS` format.
 pub const DRAINS: u32 = REFUSALS;
-/// A replica set's policy changes: part of the same format.
+/// Adds changes of a replica set's durability policy. Part of the `REFUSALS` format.
 pub const RAISING: u32 = REFUSALS;
-/// Users are records: part of the same format.
+/// Adds user records. Part of the `REFUSALS` format.
 pub const USERS: u32 = REFUSALS;
-/// Deleted ackers are counted: part of the same format.
+/// Adds the count of deleted ackers. Part of the `REFUSALS` format.
 pub const GIVING_UP: u32 = REFUSALS;
-/// A replica set names the server that writes: part of the same format.
+/// Adds the primary's server UUID to a replica set's record. Part of the `REFUSALS` format.
 pub const WRITERS: u32 = REFUSALS;
-/// Stores, backups and restores are records. A group takes this format with its first store, so that a cluster without one can go
-/// back to the version before.
+/// Adds records for stores, backups and restores. A group adopts this format with its first store, so that a cluster
+/// without one can be rolled back to the previous release.
 pub const BACKUPS: u32 = 4;
-/// Keyspaces have the names that databases have, and replica sets are held: parts of the same format, taken with their first use.
+/// Adds keyspaces named like any database, and failover holds. Part of the `BACKUPS` format, adopted on first use.
 pub const WIDE_NAMES: u32 = BACKUPS;
 pub const HOLDS: u32 = BACKUPS;
-/// Users have the right `stream`: the same.
+/// Adds the user right `stream`. Part of the `BACKUPS` format, adopted on first use.
 pub const STREAMS: u32 = BACKUPS;
-/// Replica sets follow old servers: likewise.
+/// Adds replica sets that follow an old server. Part of the `BACKUPS` format, adopted on first use.
 pub const FOLLOWS: u32 = BACKUPS;
-/// Workflows are records. A group takes this format with its first one.
+/// Adds workflow records. A group adopts this format with its first workflow.
 pub const WORKFLOWS: u32 = 5;
-/// Revocations are records. A group takes this format with its first one.
+/// Adds revocation records. A group adopts this format with its first revocation.
 pub const REVOCATIONS: u32 = 6;
-/// A command may be as large as a whole vschema: part of the same format, taken with the first such command.
+/// Adds commands as large as a whole vschema. Part of the `REVOCATIONS` format, adopted with the first such command.
 pub const LARGE_COMMANDS: u32 = REVOCATIONS;
-/// Users have rights on single tables: the same, taken with the first such grant.
+/// Adds rights on single tables. Part of the `REVOCATIONS` format, adopted with the first such grant.
 pub const TABLE_RIGHTS: u32 = REVOCATIONS;
-/// The newest format that a group takes by itself. Records of coordinators name no higher one before the group has it.
+/// The newest format that a group adopts automatically. Coordinator records name no higher one before the group has it.
 pub const UNASKED: u32 = REFUSALS;
 /// The newest format that this member understands.
 pub const NEWEST: u32 = REVOCATIONS;
 
-/// Request ids that are remembered: far more than can be retried at one time.
+/// How many request ids are kept with their outcomes: far more than can be retried at one time.
 pub fn requests_max(format: u32) -> usize {
     match format {
         ..COORDINATORS => 4_096,
-        // At tens of thousands of writes per second the retries of one second would not fit into less.
+        // At tens of thousands of writes per second, a smaller table would not cover one second of retries.
         _ => 32_768,
     }
 }
 
-/// Bytes of all audit events that are kept; the oldest go first.
+/// The size limit for all stored audit events. The oldest are dropped first.
 pub fn events_bytes_max(format: u32) -> usize {
     match format {
         ..COORDINATORS => usize::MAX,
-        // What a few decisions with much evidence take; a snapshot carries them all.
+        // Enough for some decisions with much evidence, and limited because every snapshot contains all events.
         _ => 8 << 20,
     }
 }

@@ -20,7 +20,7 @@ pub fn cloning(state: &State) -> impl Iterator<Item = &Move> {
     all.filter(|it| it.clone_stage != CloneStage::None)
 }
 
-/// The move because of which this replica set has no primary.
+/// The move that is cloning into this replica set, which therefore has no primary.
 pub fn cloning_into<'a>(state: &'a State, set: &ReplicaSetName) -> Option<&'a Move> {
     cloning(state).find(|it| it.to == *set)
 }
@@ -54,7 +54,7 @@ pub fn handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
                 from: from.clone(),
                 to: to.clone(),
                 schemas: moved.schemas(keyspace),
-                // The leader has written both from sets.
+                // Parsing cannot fail, because the leader wrote both texts from GTID sets.
                 closed_at: switch.gtid.parse().unwrap_or_default(),
                 opened_at: switch.opened_at.parse().unwrap_or_default(),
                 are_first: switch.are_first,

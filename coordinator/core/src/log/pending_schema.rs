@@ -8,17 +8,16 @@ use vt_proto::{
 
 use crate::log::state::State;
 
-/// How much of the schema changes a primary is told at once: the others come when these are done. It hears of its epoch in the same words.
+/// The most DDL text sent to a primary at once, as the same message carries its epoch. The rest follows later.
 const TOLD_BYTES_MAX: usize = 1 << 20;
 
-/// Whether the primary of a set has yet to carry one out, as far as it has said.
+/// Whether the set's primary still has a schema change to carry out, according to its report.
 pub fn is_under_way(state: &State, set: &ReplicaSetName, primary: &Report) -> bool {
     let has_ended = |id: u64| primary.schema_results.iter().any(|result| result.id == id);
     told(state, set).any(|change| !has_ended(change.id))
 }
 
-/// The pending changes that the primary of a set is told of, in their order. Whoever is told all of one has done it when all that was told is
-/// done.
+/// The pending schema changes sent to a set's primary, in order and up to the size limit. A change is never split.
 pub fn told<'a>(
     state: &'a State,
     set: &'a ReplicaSetName,

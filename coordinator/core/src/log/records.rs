@@ -39,8 +39,8 @@ mod user;
 mod vschema_table;
 mod workflow;
 
-/// The list. A line names the type, the fields that make its key, its table in the state, its word in keys and, where its ids are
-/// handed out by the state and never again, the state's counter.
+/// The list of record kinds. A line gives the type, its key fields, its table in the state, its prefix in keys and, if
+/// the state assigns its ids, the state's counter.
 macro_rules! kinds {
     ($then:ident) => {
         $then! {
@@ -67,7 +67,7 @@ macro_rules! kinds {
 }
 pub(crate) use kinds;
 
-/// The replica set that is looked at again, and whose agents are told, when a record changes.
+/// The replica set that is checked again, and whose agents are updated, when a record changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concerns<'a> {
     NoSet,
@@ -76,51 +76,51 @@ pub enum Concerns<'a> {
     SetOf(&'a TabletAlias),
 }
 
-/// What differs from kind to kind.
+/// The properties and rules of one kind of record.
 pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = ConvertError> {
-    /// By what it is found in its table: the fields of its line in [`kinds`].
+    /// The record's key in its table: the fields of its line in [`kinds`].
     type Key;
-    /// Its message.
+    /// The protobuf message for the record.
     type Wire;
-    /// Its key's message.
+    /// The protobuf message for the record's key.
     type WireKey;
-    /// What people call it.
+    /// The name of this kind in messages, such as `replica set`.
     const NOUN: &'static str;
     /// The first format that has this kind.
     const FORMAT: u32;
-    /// Whether there are records that hold it: only then is it worth to look for them when it is deleted.
+    /// Whether other records can block the deletion of this kind. Only then does a deletion search for them.
     const IS_HELD: bool = false;
-    /// What to do where it is named and does not exist.
+    /// The advice in the error for a reference to a record of this kind that does not exist.
     const WHEN_MISSING: &'static str = "create it first";
 
-    /// The command that writes it; None where operators write the record itself.
+    /// The `vtctl` command that writes this kind. None if operators may write the record directly.
     const WRITTEN_BY: Option<&'static str> = None;
 
-    /// The replica set that it concerns.
+    /// The replica set that a change of this record affects.
     fn concerns(&self) -> Concerns<'_>;
 
-    /// The key as it travels.
+    /// Converts a key to its protobuf form.
     fn key_to_wire(key: Self::Key) -> Self::WireKey;
 
-    /// The key that travelled.
+    /// Converts a key from its protobuf form.
     fn key_from_wire(key: Self::WireKey) -> Result<Self::Key, ConvertError>;
 
-    /// Whether the record may be so, and may become so from what it is.
+    /// Checks that the new value is valid, and that the record may change to it from the old one.
     fn validate(_old: Option<&Self>, _new: &Self) -> Result<(), String> {
         Ok(())
     }
 
-    /// The records that must exist when it is written, in a group of this format.
+    /// The records that must exist when this one is written, in a group of this format.
     fn needs(&self, _created: bool, _format: u32) -> Vec<RecordKey> {
         Vec::new()
     }
 
-    /// The records that cannot be deleted while it is there, in a group of this format.
+    /// The records that cannot be deleted while this one exists, in a group of this format.
     fn holds(&self, _format: u32) -> Vec<RecordKey> {
         Vec::new()
     }
 
-    /// Why the one called `name` cannot be deleted yet.
+    /// The error message for deleting the record `name` while the record `by` refers to it.
     fn held(name: &str, by: &RecordKey) -> String {
         format!(
             "{} {name} still has {by}: delete that in the same step",
@@ -131,7 +131,7 @@ pub trait Record: Clone + Into<Self::Wire> + TryFrom<Self::Wire, Error = Convert
 
 macro_rules! define_records {
     ($($kind:ident($($part:ident: $type:ty),+), $table:ident, $word:literal $(, $counter:ident)?;)+) => {
-        /// The kinds by name.
+        /// The kind of a record, without its key or value.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum RecordKind {
             $($kind,)+
@@ -141,14 +141,14 @@ macro_rules! define_records {
             /// All kinds, in the order of their keys.
             pub const ALL: &'static [RecordKind] = &[$(RecordKind::$kind,)+];
 
-            /// The word in front of its keys, as in `replica-set`.
+            /// The prefix of this kind's keys, such as `replica-set`.
             pub fn word(self) -> &'static str {
                 match self {
                     $(RecordKind::$kind => $word,)+
                 }
             }
 
-            /// What people call it, as in `replica set`.
+            /// The name of this kind in messages, such as `replica set`.
             pub fn noun(self) -> &'static str {
                 match self {
                     $(RecordKind::$kind => <$kind as Record>::NOUN,)+
@@ -195,14 +195,14 @@ macro_rules! define_records {
                 }
             }
 
-            /// Its name within its kind, as in `shop/-80`.
+            /// The record's name within its kind, such as `shop/-80`.
             pub fn name(&self) -> String {
                 match self {
                     $(RecordKey::$kind($($part),+) => [$($part.to_string()),+].join("/"),)+
                 }
             }
 
-            /// As it travels and is stored.
+            /// Converts the value to its protobuf form.
             pub fn to_wire(&self) -> wire::RecordKey {
                 use wire::record_key::Key;
                 let key = match self {
@@ -213,7 +213,7 @@ macro_rules! define_records {
                 wire::RecordKey { key: Some(key) }
             }
 
-            /// The key that travelled or was stored.
+            /// Converts a key from its protobuf form.
             #[expect(unused_parens, reason = "a key of one field is not a tuple")]
             pub fn from_wire(key: Option<wire::RecordKey>) -> Result<Self, ConvertError> {
                 use wire::record_key::Key;
@@ -226,7 +226,7 @@ macro_rules! define_records {
                 })
             }
 
-            /// Why it cannot be deleted yet.
+            /// The error message for deleting this record while the record `by` refers to it.
             pub(crate) fn held(&self, by: &RecordKey) -> String {
                 match self {
                     $(RecordKey::$kind(..) => <$kind as Record>::held(&self.name(), by),)+
@@ -242,14 +242,14 @@ macro_rules! define_records {
         }
 
         impl RecordValue {
-            /// The key under which it is kept.
+            /// The key under which this record is stored.
             pub fn key(&self) -> RecordKey {
                 match self {
                     $(RecordValue::$kind(value) => RecordKey::$kind($(value.$part.clone()),+),)+
                 }
             }
 
-            /// As it travels and is stored.
+            /// Converts the value to its protobuf form.
             pub fn into_wire(self) -> wire::RecordValue {
                 use wire::record_value::Value;
                 let value = match self {
@@ -258,7 +258,7 @@ macro_rules! define_records {
                 wire::RecordValue { value: Some(value) }
             }
 
-            /// The value that travelled or was stored.
+            /// Converts a value from its protobuf form.
             pub fn from_wire(value: wire::RecordValue) -> Result<Self, ConvertError> {
                 use wire::record_value::Value;
                 let value = value.value.ok_or_else(|| ConvertError::missing("value"))?;
@@ -268,7 +268,7 @@ macro_rules! define_records {
                 value.map_err(|error| error.within("value"))
             }
 
-            /// Whether the record may be so, and may become so from `old`.
+            /// Checks that this value is valid, and that the record may change to it from `old`.
             pub fn validate(&self, old: Option<&RecordValue>) -> Result<(), String> {
                 match self {
                     $(RecordValue::$kind(new) => {
@@ -281,14 +281,14 @@ macro_rules! define_records {
                 }
             }
 
-            /// The records that must exist when it is written.
+            /// The records that must exist when this one is written.
             pub fn needs(&self, created: bool, format: u32) -> Vec<RecordKey> {
                 match self {
                     $(RecordValue::$kind(value) => value.needs(created, format),)+
                 }
             }
 
-            /// The records that cannot be deleted while it is there.
+            /// The records that cannot be deleted while this one exists.
             pub fn holds(&self, format: u32) -> Vec<RecordKey> {
                 match self {
                     $(RecordValue::$kind(value) => value.holds(format),)+
@@ -311,7 +311,7 @@ impl fmt::Display for RecordKind {
     }
 }
 
-/// A word that names no kind.
+/// The error for a word that is not the name of a record kind.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{given}' is not a kind of record; the kinds are: {}", words())]
 pub struct KindError {

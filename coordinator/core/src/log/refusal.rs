@@ -4,7 +4,7 @@ use vt_proto::epoch::Revision;
 
 use crate::log::records::RecordKey;
 
-/// Bytes of a reason that is remembered: a few sentences, and little where there are [`crate::log::format::requests_max`] of them.
+/// The maximum bytes of a stored reason: a few sentences, as up to [`crate::log::format::requests_max`] are kept.
 pub const REASON_LENGTH_MAX: usize = 1_024;
 
 /// Why a command had no effect.
@@ -20,10 +20,10 @@ pub enum Refusal {
     /// The change would break an invariant.
     #[error("{reason}")]
     Invalid { reason: String },
-    /// What it is about does not exist.
+    /// The object that the request refers to does not exist.
     #[error("{reason}")]
     Missing { reason: String },
-    /// What it would create is there.
+    /// The object that the request would create already exists.
     #[error("{reason}")]
     Exists { reason: String },
 }
@@ -35,7 +35,7 @@ impl Refusal {
         }
     }
 
-    /// The same with a text that may be remembered: not longer than [`REASON_LENGTH_MAX`], and there at all.
+    /// The refusal with a reason that can be stored: not empty, and not longer than [`REASON_LENGTH_MAX`].
     pub(crate) fn bounded(mut self) -> Self {
         if let Refusal::Invalid { reason }
         | Refusal::Missing { reason }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_cut_between_two_characters() {
+    fn a_long_reason_is_truncated_at_a_character_boundary() {
         let cut = |reason: &str| Refusal::invalid(reason).bounded().to_string();
         let longest = "x".repeat(REASON_LENGTH_MAX);
         let cases = [
@@ -67,7 +67,7 @@ mod tests {
             ("no", "no".to_owned()),
             (&longest, longest.clone()),
             (&format!("{longest}y"), format!("{}...", &longest[3..])),
-            // Each takes two bytes, and the cut would go through one of them.
+            // Each character takes two bytes, and the limit falls inside one of them.
             (
                 &"\u{e9}".repeat(600),
                 format!("{}...", "\u{e9}".repeat(510)),

@@ -7,20 +7,20 @@ use vt_proto::epoch::Revision;
 
 use crate::log::refusal::Refusal;
 
-/// What a command came to.
+/// The result of applying a command: its revision, or why it was refused.
 pub type CommandResult = Result<Revision, Refusal>;
 
 /// Outcomes by request id, in order of application.
 #[derive(Clone, Debug, Default)]
 pub struct Requests {
     order: VecDeque<(String, CommandResult)>,
-    /// Fingerprint and number of every id in `order`, and of no other: to find one, few texts are compared.
+    /// The fingerprint and sequence number of exactly the ids in `order`, so that a lookup compares few strings.
     index: BTreeSet<(u64, u64)>,
-    /// The number of the oldest.
+    /// The sequence number of the oldest entry in `order`.
     first: u64,
 }
 
-/// Equal where the same is remembered in the same order.
+/// Compares the remembered request ids and outcomes, in order.
 impl PartialEq for Requests {
     fn eq(&self, other: &Self) -> bool {
         self.order == other.order
@@ -30,17 +30,15 @@ impl PartialEq for Requests {
 impl Eq for Requests {}
 
 impl Requests {
-    /// How many are remembered.
     pub fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// Whether none is.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// What came of a request, if that is still known.
+    /// The outcome of a request, if it is still kept.
     pub fn get(&self, id: &str) -> Option<&CommandResult> {
         let print = fingerprint(id.as_bytes());
         let mut alike = self.index.range((print, 0)..=(print, u64::MAX));
@@ -51,13 +49,13 @@ impl Requests {
         found.map(|(_, outcome)| outcome)
     }
 
-    /// Oldest first.
+    /// The request ids and their outcomes, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &CommandResult)> {
         let each = self.order.iter();
         each.map(|(id, outcome)| (id.as_str(), outcome))
     }
 
-    /// Remembers one more, and forgets the oldest ones beyond `max`. False, and nothing changes, if the id is known.
+    /// Stores an outcome, and drops the oldest beyond `max`. Returns false and changes nothing if the id is known.
     pub(crate) fn push(&mut self, id: String, outcome: CommandResult, max: usize) -> bool {
         if self.get(&id).is_some() {
             return false;
@@ -76,7 +74,7 @@ impl Requests {
     }
 }
 
-/// A number that tells byte strings apart (FNV-1a, 64 bits): no key, no platform, no library version in it. Not for secrets.
+/// A 64-bit FNV-1a hash, which depends on no key, platform or library version. Not for secrets.
 pub fn fingerprint(bytes: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;
@@ -90,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_are_found_and_the_oldest_forgotten() {
+    fn the_newest_request_outcomes_are_kept_and_the_oldest_are_dropped() {
         const MAX: usize = 3;
         let mut requests = Requests::default();
         for revision in 1..=10 {

@@ -16,14 +16,14 @@ use crate::log::{
 
 type ShardKey = (KeyspaceName, KeyRange);
 
-/// What belongs to every replica set.
+/// The tablets and shards of each replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetMembers {
     tablets: Index<TabletAlias>,
     shards: Index<ShardKey>,
 }
 
-/// Things by their replica set, in their own order.
+/// Sorted keys grouped by replica set, with the reverse mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Index<K> {
     by_set: BTreeMap<ReplicaSetName, BTreeSet<K>>,
@@ -44,7 +44,7 @@ impl<K: Ord + Clone> Index<K> {
         self.by_set.get(set).into_iter().flatten()
     }
 
-    /// The key belongs to this replica set now, or to none.
+    /// Moves the key to this replica set or, for None, removes it.
     fn put(&mut self, key: &K, set: Option<&ReplicaSetName>) {
         if let Some(old) = self.set_of.remove(key)
             && let Some(keys) = self.by_set.get_mut(&old)
@@ -63,7 +63,7 @@ impl<K: Ord + Clone> Index<K> {
 }
 
 impl SetMembers {
-    /// The index of this state.
+    /// Builds the index for this state.
     pub fn of(state: &State) -> Self {
         let mut members = Self::default();
         for (alias, tablet) in &state.tablets {
@@ -90,7 +90,7 @@ impl SetMembers {
         keys.filter_map(|key| state.shards.get(key))
     }
 
-    /// Follows one changed record; others than tablets and shards do not matter.
+    /// Updates the index for one changed record. Only tablets and shards affect it.
     pub fn refresh(&mut self, state: &State, key: &RecordKey) {
         match key {
             RecordKey::Tablet(alias) => {

@@ -26,7 +26,7 @@ use crate::log::{
     requests::Requests,
 };
 
-/// Audit events that are kept; older ones are dropped.
+/// The maximum number of audit events that are kept; older ones are dropped.
 pub const EVENTS_MAX: usize = 10_000;
 
 /// A record and the revision that last changed it.
@@ -37,13 +37,13 @@ pub struct Versioned<T> {
 }
 
 impl Versioned<RecordValue> {
-    /// As tools are shown it.
+    /// Converts the record to its protobuf form for tools, without secrets.
     pub fn into_public_wire(self) -> wire::Record {
         let value = self.value.without_secrets();
         Versioned { value, ..self }.into_wire()
     }
 
-    /// As it travels among members and is stored.
+    /// Converts the record to its protobuf form for members and storage, with secrets.
     pub fn into_wire(self) -> wire::Record {
         wire::Record {
             key: Some(self.value.key().to_wire()),
@@ -55,22 +55,22 @@ impl Versioned<RecordValue> {
 
 macro_rules! define_state {
     ($($kind:ident($($part:ident: $type:ty),+), $table:ident, $word:literal $(, $counter:ident)?;)+) => {
-        /// Everything that the coordinators replicate, at one log index. A table for every kind of record, and the next id of
-        /// every kind whose ids are handed out: they grow for ever.
+        /// Everything that the coordinators replicate, at one log index: a table for every kind of record, and the next
+        /// id for every numbered kind. Those ids only grow.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct State {
             pub cluster_id: String,
             /// The log index that was applied last.
             pub applied: u64,
-            /// What all members understand: see [`crate::log::format`].
+            /// The format version that all members support: see [`crate::log::format`].
             pub format: u32,
             /// The sequence number of the next audit event; grows for ever.
             pub next_event: u64,
             $($(pub $counter: u64,)?)+
             $(pub $table: BTreeMap<<$kind as Record>::Key, Versioned<$kind>>,)+
-            /// At most [`EVENTS_MAX`].
+            /// The audit log, with at most [`EVENTS_MAX`] events.
             pub events: Audit,
-            /// At most [`format::requests_max`].
+            /// The outcomes of recent requests, at most [`format::requests_max`].
             pub requests: Requests,
         }
 
@@ -138,7 +138,7 @@ macro_rules! define_state {
                 RecordKind::ALL.iter().flat_map(|kind| self.records_of(*kind))
             }
 
-            /// For each record that names others which cannot go before it: its key and theirs, in order of their keys.
+            /// Calls `visit`, in key order, with each record that blocks the deletion of others, and their keys.
             pub(crate) fn each_hold(&self, mut visit: impl FnMut(RecordKey, Vec<RecordKey>)) {
                 $(for record in self.$table.values() {
                     let holds = record.value.holds(self.format);
@@ -181,7 +181,7 @@ macro_rules! define_state {
 kinds!(define_state);
 
 impl State {
-    /// What a new group of these coordinators begins with, at `index`.
+    /// The initial state of a new group of these coordinators, at `index`.
     pub fn first(cluster_id: String, index: u64, coordinators: Vec<Coordinator>) -> Self {
         let mut state = Self::new(cluster_id);
         state.applied = index;
@@ -193,12 +193,12 @@ impl State {
         state
     }
 
-    /// The hold of a replica set, while it lasts.
+    /// The replica set's pause of failovers, unless it has expired.
     pub fn hold(&self, set: &ReplicaSetName, unix_ms: u64) -> Option<&Hold> {
         Some(&self.holds.get(set)?.value).filter(|hold| unix_ms < hold.until_unix_ms)
     }
 
-    /// The group's format follows the records of its members.
+    /// Raises the group's format to the highest one that all members support, according to their records.
     pub(crate) fn raise_format(&mut self) {
         let understood = self.coordinators.values().map(|it| it.value.formats);
         self.format = self.format.max(understood.min().unwrap_or(0));

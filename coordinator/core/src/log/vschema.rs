@@ -6,13 +6,13 @@ use vt_vschema::{Keyspace, RoutingRule, Vschema};
 
 use crate::log::state::State;
 
-/// See [`VschemaTable::BESIDES`]. Members of the first version keep it like any table.
+/// See [`VschemaTable::BESIDES`]. Members of the first release store it like any table's record.
 pub const BESIDES: &str = VschemaTable::BESIDES;
 
 /// See [`VschemaTable::RULES`].
 pub const RULES: &str = VschemaTable::RULES;
 
-/// What is kept of a keyspace's vschema, by table.
+/// The stored parts of a keyspace's vschema, each as a table name and its JSON.
 pub fn parts<'a>(
     state: &'a State,
     keyspace: &'a KeyspaceName,
@@ -25,7 +25,7 @@ pub fn parts<'a>(
         .filter(|(name, _)| *name != RULES)
 }
 
-/// The routing rules that a keyspace carries, as they are kept.
+/// The stored JSON of a keyspace's routing rules.
 pub fn rules_of<'a>(state: &'a State, keyspace: &KeyspaceName) -> Option<&'a str> {
     let record = state
         .vschema_tables
@@ -41,7 +41,7 @@ pub fn rules(state: &State) -> Vec<RoutingRule> {
         .collect()
 }
 
-/// All keyspaces and rules. An unsharded keyspace may keep any JSON; what cannot be read says nothing.
+/// All keyspaces' vschemas and routing rules. An unsharded keyspace may store any JSON; an invalid one is empty.
 pub fn of_cluster(state: &State) -> Vschema {
     let mut all = Vschema::default();
     for name in state.keyspaces.keys() {
@@ -53,7 +53,7 @@ pub fn of_cluster(state: &State) -> Vschema {
     all
 }
 
-/// The whole document. None where nothing says that the keyspace is sharded: routers take every document for that of a sharded one.
+/// A keyspace's whole vschema document. None if it is unsharded, because routers take any document to mean sharded.
 pub fn document(state: &State, keyspace: &KeyspaceName) -> Option<String> {
     sharded_document(parts(state, keyspace).collect())
 }
@@ -65,7 +65,7 @@ pub fn sharded_document(parts: Vec<(&str, &str)>) -> Option<String> {
     (!is_unsharded).then(|| join(parts))
 }
 
-/// A document out of its parts, as they are kept.
+/// Joins the stored parts of a vschema into one JSON document.
 pub fn join<'a>(parts: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut besides = "";
     let mut tables = String::new();
@@ -83,7 +83,7 @@ pub fn join<'a>(parts: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     format!("{{{besides}{comma}\"tables\":{{{tables}}}}}")
 }
 
-/// An object without its braces.
+/// The text of a JSON object without its braces.
 fn inner(object: &str) -> &str {
     let object = object.trim();
     let object = object.strip_prefix('{').unwrap_or(object);
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_are_joined_whatever_their_parts_are() {
+    fn vschema_parts_are_joined_into_one_json_document() {
         let cases: [(&[(&str, &str)], &str); 4] = [
             (&[], r#"{"tables":{}}"#),
             (&[(BESIDES, "{}"), ("a", "{}")], r#"{"tables":{"a":{}}}"#),

@@ -12,21 +12,20 @@ use vt_proto::{
 
 use crate::{event::Now, log::state::State};
 
-/// The kind of the event.
 const KIND: EventKind = EventKind::LostKept;
-/// Evidence by which an event is found again.
+/// The evidence key by which an earlier event about a tablet is found.
 const TABLET: &str = EvidenceName::Tablet.word();
 const DIRECTORY: &str = EvidenceName::Directory.word();
 
-/// What the audit has told, as far as this member has looked for it.
+/// The saved transactions that this member has already found mentioned in the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostTransactionNotices {
     told: BTreeSet<(TabletAlias, String)>,
 }
 
 impl LostTransactionNotices {
-    /// The event about something that is kept and that the audit does not tell of. Once that is committed it is found there; what the
-    /// audit has forgotten, another leader tells again.
+    /// An event for saved transactions that the audit log does not mention yet. If the audit log has dropped the event,
+    /// a later leader writes it again.
     pub fn next_event(&mut self, state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
         let alias = &report.tablet.alias;
         let is_told = |lost: &LostTransactions| {
@@ -47,7 +46,7 @@ impl LostTransactionNotices {
             let mut all = report.lost.iter();
             all.any(|lost| lost.directory == *directory)
         };
-        // What was removed on its host need not be remembered.
+        // Forgets the entries for transactions that were removed from the tablet's host.
         self.told
             .retain(|(of, directory)| of != alias || kept(directory));
         None

@@ -9,12 +9,11 @@ use vt_proto::{
 
 use crate::{event::Now, log::state::State};
 
-/// The kind of the event.
 const KIND: EventKind = EventKind::TablesNotCopied;
-/// Evidence by which an event is found again.
+/// The evidence key by which an earlier event about the same tables is found.
 const TABLES: &str = EvidenceName::Tables.word();
 
-/// The event about those of an open primary, unless the newest one names the same.
+/// An event that lists an open primary's non-InnoDB tables, unless the latest such event lists the same ones.
 pub fn next_event(state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
     if report.not_copied.is_empty() || report.serving.is_none() {
         return None;

@@ -18,10 +18,9 @@ use crate::{
     log::{audit, state::State},
 };
 
-/// The kind of the event.
 const KIND: EventKind = EventKind::PrimaryUnprotected;
 
-/// An open primary as it was when it was last heard of with semi-sync.
+/// The state of an open primary in its last report with semi-sync on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Open {
     epoch: Epoch,
@@ -29,7 +28,7 @@ struct Open {
     executed: Option<GtidSet>,
 }
 
-/// What is known of primaries, and what was noticed and does not stand in the audit yet.
+/// The last semi-sync state of each primary, and the events that are not in the audit log yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UnprotectedWrites {
     open: BTreeMap<TabletAlias, Open>,
@@ -37,7 +36,7 @@ pub struct UnprotectedWrites {
 }
 
 impl UnprotectedWrites {
-    /// What the audit does not tell of this tablet.
+    /// The event about this tablet's unprotected writes, if the audit log does not have it yet.
     pub fn next_event(&mut self, state: &State, now: Now, report: &Report) -> Option<AuditEvent> {
         let alias = &report.tablet.alias;
         self.look(state, now, report);
@@ -50,7 +49,7 @@ impl UnprotectedWrites {
         Some(pending.clone())
     }
 
-    /// In between it may not have been heard of, or have said that its mysqld does not answer: to switch it off takes mysqld a while.
+    /// Detects that semi-sync was switched off. That takes a while, so reports in between may be missing or empty.
     fn look(&mut self, state: &State, now: Now, report: &Report) {
         let alias = &report.tablet.alias;
         let Some(epoch) = epoch_as_primary(state, report) else {
@@ -72,14 +71,14 @@ impl UnprotectedWrites {
             && (before.epoch, before.incarnation) == (epoch, report.incarnation)
         {
             let mut event = event(now, before.executed.as_ref(), report);
-            // As it will stand in the audit, where it is looked for.
+            // Shortens the event as the audit log will, so that it can be found there by comparison.
             audit::shorten(&mut event);
             self.pending.insert(alias.clone(), event);
         }
     }
 }
 
-/// The present epoch, if this is its primary and knows it.
+/// The current epoch, if the reporting tablet is its primary and has promised it.
 fn epoch_as_primary(state: &State, report: &Report) -> Option<Epoch> {
     let set = &state.replica_sets.get(&report.tablet.replica_set)?.value;
     let holds = matches!(set.phase, Phase::Stable | Phase::Switching { .. });

@@ -8,17 +8,17 @@ use crate::event::Now;
 
 /// How long an agent may take to report a newer generation before its desired state is sent again.
 pub const RESEND_MS: u64 = 500;
-/// And this often in any case: an agent that restarted holds the number of its desired state and not the state.
+/// The desired state is resent this often in any case, because a restarted agent remembers only its generation.
 pub const REMIND_MS: u64 = 5_000;
 
-/// What was sent to each agent last.
+/// The generation that was last sent to each agent, and when.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deliveries {
     sent: BTreeMap<TabletAlias, (Generation, u64)>,
 }
 
 impl Deliveries {
-    /// Whether to send: what is newer than what was sent, or was sent and not taken for a while, or long ago.
+    /// Whether to send a desired state: it is new, the agent has not confirmed it in time, or a refresh is due.
     pub fn is_due(
         &self,
         now: Now,
@@ -35,13 +35,13 @@ impl Deliveries {
         }
     }
 
-    /// It is sent now.
+    /// Records that this generation is being sent to the agent now.
     pub fn note(&mut self, now: Now, alias: &TabletAlias, generation: Generation) {
         self.sent
             .insert(alias.clone(), (generation, now.monotonic_ms));
     }
 
-    /// The next stream of this agent starts empty.
+    /// Forgets what was sent to an agent, so that its next stream gets the desired state again.
     pub fn forget(&mut self, alias: &TabletAlias) {
         self.sent.remove(alias);
     }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_sent_when_it_is_new_not_taken_or_old() {
+    fn a_desired_state_is_sent_when_it_is_new_unconfirmed_or_due_for_a_refresh() {
         let alias: TabletAlias = "zone1-100".parse().unwrap();
         let at = |monotonic_ms| Now {
             monotonic_ms,

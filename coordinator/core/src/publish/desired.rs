@@ -21,14 +21,14 @@ use crate::{
     workflow,
 };
 
-/// How long transactions may end by themselves before a planned switchover ends them.
+/// How long open transactions get to finish before a planned switchover ends them.
 pub const DEMOTE_GRACE_MS: u64 = 100;
 
-/// What this tablet should become; nothing for one that is not registered, or whose replica set is not known yet.
+/// The desired state of a tablet. None if it is not registered, or its replica set's state is not known yet.
 pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Option<Desired> {
     let tablet = &state.tablets.get(alias)?.value;
     let set = state.replica_sets.get(&tablet.replica_set)?;
-    // Orders that may be older than what the agent does already are not given.
+    // After a topology restore the record may be older than the agent's current orders, so none are sent.
     if failover::restored::is_unknown(&set.value) {
         return None;
     }
@@ -48,7 +48,7 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
             .filter_map(|other| account(state, other))
             .collect(),
         goal: match clone.and_then(|it| state.replica_sets.get(&it.from)) {
-            // It is no acker and no candidate there.
+            // A tablet being cloned replicates from the source set, but is neither an acker nor a candidate there.
             Some(source) => replica(state, &source.value, alias),
             None => goal(state, members, set, alias),
         },
@@ -131,13 +131,13 @@ fn primary(state: &State, members: &SetMembers, record: &ReplicaSet) -> Goal {
     }
 }
 
-/// Whether this tablet is to prove that it acknowledges nothing any more.
+/// Whether this tablet must stop acknowledging and confirm that, because it is leaving or locked out.
 fn is_to_stop(record: &ReplicaSet, alias: &TabletAlias) -> bool {
     let leaving = record.leaving.as_ref();
     leaving.is_some_and(|leaving| leaving.acker == *alias) || record.locked_out.contains(alias)
 }
 
-/// Replicating from the primary; standing by if the record of the primary is missing, which invariants exclude.
+/// The goal of replicating from the primary, or of standing by if its record is missing, which invariants rule out.
 fn replica(state: &State, record: &ReplicaSet, alias: &TabletAlias) -> Goal {
     let source = record
         .primary

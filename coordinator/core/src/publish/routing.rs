@@ -30,13 +30,13 @@ use crate::{
     workflow,
 };
 
-/// Least time between two snapshots that differ only in what routers can wait for.
+/// The minimum time between two snapshots whose differences are not urgent for routers.
 pub const LAG_INTERVAL_MS: u64 = 200;
 
-/// For more changed tables than this, it is cheaper to make a keyspace's route anew than to search it for each of them.
+/// With more changed tables than this, rebuilding a keyspace's route is cheaper than searching it for each table.
 const SEARCHED_TABLES_MAX: usize = 64;
 
-/// What a snapshot is made of.
+/// The inputs from which a routing snapshot is computed.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
     pub state: &'a State,
@@ -45,7 +45,7 @@ pub struct Sources<'a> {
     pub now: Now,
 }
 
-/// What routers should know now, made from nothing.
+/// Computes the current routing snapshot from scratch.
 pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
     let state = sources.state;
     let keyspaces = state.keyspaces.keys();
@@ -71,7 +71,7 @@ pub fn snapshot(sources: Sources<'_>) -> RoutingSnapshot {
     }
 }
 
-/// Only coordinators see console links.
+/// The ids of revoked certificates. Console links are left out, because only coordinators check them.
 fn revoked(state: &State) -> Arc<[String]> {
     let certificates = state.revocations.values().filter(|it| !it.value.is_link());
     certificates.map(|it| it.value.id.to_string()).collect()
@@ -104,7 +104,7 @@ fn keyspace(state: &State, name: &KeyspaceName) -> KeyspaceRoute {
     }
 }
 
-/// `before` is what the leader before said; it holds for tablets that this one could not hear yet.
+/// A replica set's route. `before` is the previous leader's, used for tablets that have not reported to this one yet.
 fn replica_set(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -145,7 +145,7 @@ fn replica_set(
     }
 }
 
-/// Only a tablet that is too old takes `Ready` back: commits must stay atomic while primaries and coordinators fail.
+/// The set's support for atomic commits. Only a too old agent resets `Ready`, so commits stay atomic during failures.
 fn atomic_commits(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -162,7 +162,7 @@ fn atomic_commits(
     }
 }
 
-/// After an accepted loss, the policy has the new lineage only when the set is open again. Routers must know before they write there.
+/// The set's lineage. After an accepted loss it is the epoch: routers need it before the policy is updated on opening.
 fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     match state.backup_policies.get(&record.name) {
         Some(policy) if policy.value.is_left_by(record.epoch) => record.epoch.0,
@@ -171,8 +171,8 @@ fn lineage(state: &State, record: &ReplicaSet) -> u64 {
     }
 }
 
-/// False lets routers send everybody's statements as `vt_app`, so it needs evidence: the report of an agent that is too old to make accounts,
-/// or the word of the leader before. Without evidence routers log in as the user, and wait if the server does not know it.
+/// Whether the set's servers have users' accounts. False makes routers use `vt_app` for all, so it needs evidence: an
+/// outdated agent, or the previous leader's route. Otherwise routers log in as the user, and wait for the account.
 fn knows_users(
     sources: Sources<'_>,
     before: Option<&ReplicaSetRoute>,
@@ -182,7 +182,7 @@ fn knows_users(
         .unwrap_or_else(|| before.is_none_or(|it| it.knows_users))
 }
 
-/// Whether the last report of each tablet of the set says so. `None`: no tablet has reported to this leader.
+/// Whether `says` holds for the last report of each of the set's tablets. `None`: none has reported to this leader.
 fn all_report(
     sources: Sources<'_>,
     record: &ReplicaSet,
@@ -193,8 +193,8 @@ fn all_report(
     heard.map(|it| says(&it.report)).reduce(|all, it| all && it)
 }
 
-/// Serving in `Stable` only, slowed until a switchover holds writes; and not while the guard says that the primary's mysqld is down, so that routers hold at once.
-/// A primary that was not heard yet by this leader is taken to serve: losing coordinators stops nobody.
+/// A set serves in `Stable`, and slowed until a switchover holds writes, but not if its primary's mysqld is known to be
+/// down. A primary not yet heard by this leader counts as serving, so losing coordinators stops no query.
 fn serving(health: &Health, record: &ReplicaSet) -> ServingState {
     let known_down = record
         .primary
@@ -236,12 +236,12 @@ fn replica(
     }
 }
 
-/// How soon routers should hear of a difference.
+/// How soon a change in routing must be published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
-    /// There is none, or it is within one step of lag.
+    /// Nothing has changed, or only a lag within the same step.
     None,
-    /// A replica became fit, or its lag moved to another step.
+    /// A replica became usable, or its lag moved to another step.
     Soon,
     Now,
 }
@@ -278,19 +278,19 @@ fn urgency(old: Option<&ReplicaSetRoute>, new: Option<&ReplicaSetRoute>) -> Urge
     each.max().unwrap_or(Urgency::None)
 }
 
-/// Decides when news go out, and numbers them.
+/// Decides when routing updates are published, and gives them their versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publisher {
-    /// What routers know: published from here or, while another member leads, relayed from there.
+    /// The snapshot that routers have: published by this member or, on a follower, relayed from the leader.
     last: Option<Arc<RoutingSnapshot>>,
-    /// Since when this member publishes.
+    /// Since when this member has been publishing. None on a follower.
     since_ms: Option<u64>,
-    /// Everything is to be looked at, and to be published whatever is found.
+    /// The next update recomputes everything, and is published even if nothing has changed.
     all: bool,
-    /// Tablets that were not heard yet are shown as the leader before showed them.
+    /// Tablets that have not reported yet keep the state that the previous leader published.
     trusting: bool,
     sets: BTreeSet<ReplicaSetName>,
-    /// These differ in what can wait.
+    /// The replica sets with unpublished changes that are not urgent.
     waiting: BTreeSet<ReplicaSetName>,
     keyspaces: BTreeSet<KeyspaceName>,
     /// Tables whose vschema has changed: other keyspaces may use them as sequences.
@@ -301,12 +301,12 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// What was published or relayed last.
+    /// The snapshot that was last published or relayed.
     pub fn last(&self) -> Option<&Arc<RoutingSnapshot>> {
         self.last.as_ref()
     }
 
-    /// What the leader published, while another member leads.
+    /// On a follower, stores the snapshot that the leader has published, unless a newer one is known.
     pub fn relayed(&mut self, snapshot: Arc<RoutingSnapshot>) {
         let known = |last: &Arc<RoutingSnapshot>| snapshot.version <= last.version;
         if self.since_ms.is_none() && !self.last.as_ref().is_some_and(known) {
@@ -314,7 +314,7 @@ impl Publisher {
         }
     }
 
-    /// Publishes from now on. The state has an entry of this leader's own term: no leader before has numbered so high.
+    /// Starts publishing. The state has an entry of this leader's term, so its versions exceed all earlier ones.
     pub fn start(&mut self, now: Now) {
         *self = Self {
             last: self.last.take(),
@@ -325,12 +325,11 @@ impl Publisher {
         };
     }
 
-    /// Whether it publishes.
     pub fn is_started(&self) -> bool {
         self.since_ms.is_some()
     }
 
-    /// Publishes no more; what was published last is where the next leader's news lead on from.
+    /// Stops publishing. The last snapshot is kept as the base for the next leader's updates.
     pub fn stop(&mut self) {
         *self = Self {
             last: self.last.take(),
@@ -338,14 +337,14 @@ impl Publisher {
         };
     }
 
-    /// Something about this replica set may have changed.
+    /// Notes that this replica set's route may have changed.
     pub fn set_changed(&mut self, set: &ReplicaSetName) {
         if self.is_started() && !self.sets.contains(set) {
             self.sets.insert(set.clone());
         }
     }
 
-    /// This record has changed. What follows for replica sets is told by [`Self::set_changed`].
+    /// Notes that a record has changed. Its effects on replica sets are reported through [`Self::set_changed`].
     pub fn record_changed(&mut self, key: &RecordKey) {
         match key {
             _ if !self.is_started() => {}
@@ -374,7 +373,7 @@ impl Publisher {
         }
     }
 
-    /// What to publish now, if there is news enough.
+    /// The routing update to publish now, if the changes call for one.
     pub fn next(&mut self, sources: Sources<'_>) -> Option<RoutingUpdate> {
         let now_ms = sources.now.monotonic_ms;
         let since_ms = self.since_ms?;
@@ -382,7 +381,7 @@ impl Publisher {
             return Some(self.first(sources));
         }
         if self.trusting && now_ms.saturating_sub(since_ms) > ARRIVAL_MS {
-            // Who was not heard until now does not answer.
+            // Tablets that have not reported by now count as not responding.
             self.trusting = false;
             self.sets.extend(sources.state.replica_sets.keys().cloned());
         }
@@ -403,7 +402,7 @@ impl Publisher {
         }
         for name in std::mem::take(&mut self.sets) {
             let urgency = self.find_set(sources, &last, &name, Urgency::Now, &mut delta);
-            // A replica's progress is no news by itself, so it has to be looked for.
+            // A replica's progress triggers no update, so a set with incomplete replicas is checked again next time.
             if !arrivals::incomplete(sources, &name).is_empty() {
                 self.sets.insert(name.clone());
             }
@@ -429,7 +428,7 @@ impl Publisher {
         Some(self.publish(sources, last, delta))
     }
 
-    /// Puts a replica set into the delta if its difference is at least so urgent. Returns how urgent it is.
+    /// Adds a replica set to the delta if its change is at least as urgent as `least`. Returns the change's urgency.
     fn find_set(
         &self,
         sources: Sources<'_>,
@@ -504,8 +503,8 @@ impl Publisher {
         }
     }
 
-    /// The first of a leader: it goes out also where nothing differs, for what the leader before published last may not have
-    /// come here.
+    /// A leader's first update. It is published even if nothing differs, because this member may have missed the
+    /// previous leader's last update.
     fn first(&mut self, sources: Sources<'_>) -> RoutingUpdate {
         self.all = false;
         self.sets.clear();

@@ -14,12 +14,12 @@ use crate::log::{
     state::{State, Versioned},
 };
 
-/// Revisions that are kept: a member that is away for an election, or a reader that is slow for seconds, is still inside.
+/// The most revisions that are kept: enough for a watcher that is away for an election, or slow for some seconds.
 pub const ENTRIES_MAX: usize = 8_192;
-/// Bytes of changes that are kept, so that large records do not fill the memory.
+/// The size limit for the kept changes, so that large records do not fill the memory.
 pub const BYTES_MAX: usize = 8 << 20;
 
-/// One record as it became, or that it went.
+/// One record's new value, or its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delta {
     pub kind: RecordKind,
@@ -35,7 +35,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The records with these keys as they are now.
+    /// Builds an entry from the current values of the records with these keys.
     pub fn of(state: &State, revision: Revision, keys: &BTreeSet<RecordKey>) -> Self {
         let delta = |key: &RecordKey| match state.value_of(key) {
             Some(value) => Delta::of(Versioned {
@@ -76,12 +76,12 @@ impl Delta {
     }
 }
 
-/// A whole state, for who begins.
+/// All records of the state, for a watcher that is starting.
 pub fn full(state: &State) -> Vec<Delta> {
     state.records().map(Delta::of).collect()
 }
 
-/// Changes in order of their revisions; all there were after `start`.
+/// All changes after the revision `start`, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
     start: Revision,
@@ -90,7 +90,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Nothing is known of what changed up to `start`.
+    /// Creates an empty window that has no changes up to `start`.
     pub fn starting_at(start: Revision) -> Self {
         Self {
             start,
@@ -109,10 +109,10 @@ impl Window {
         last.map_or(self.start, |entry| entry.revision)
     }
 
-    /// Adds what changed last, and forgets what is too long ago.
+    /// Appends the newest change, and drops the oldest ones beyond the limits.
     ///
     /// # Panics
-    /// If it is older than what is known.
+    /// If the entry's revision is not above the newest one in the window.
     pub fn push(&mut self, entry: Arc<Entry>) {
         assert!(
             entry.revision > self.newest(),
@@ -130,7 +130,7 @@ impl Window {
         }
     }
 
-    /// Every change after a revision; None if some of them are forgotten.
+    /// All changes after a revision. None if some of them have been dropped.
     pub fn after(&self, revision: Revision) -> Option<impl Iterator<Item = &Arc<Entry>>> {
         if revision < self.start {
             return None;
@@ -141,14 +141,14 @@ impl Window {
         Some(self.entries.range(first..))
     }
 
-    /// Takes over what a window of the same state has beyond this one.
+    /// Copies the newer entries from another window of the same state.
     pub fn follow(&mut self, other: &Window) {
         if other.newest() == self.newest() && other.start <= self.newest() {
             return;
         }
         match other.after(self.newest()) {
             Some(entries) => entries.for_each(|entry| self.push(entry.clone())),
-            // A snapshot was installed: what led to it is not known.
+            // A snapshot was installed, so the changes in between are not known.
             None => *self = other.clone(),
         }
     }

@@ -72,7 +72,7 @@ impl Stage {
         self.submit(commit.into_command(&format!("wish-{}", self.index)))
     }
 
-    /// The wall clock jumps, and the leader has time to decide.
+    /// Advances the wall clock by `ms`, and gives the leader time to decide.
     fn later(&mut self, ms: u64) {
         self.now.unix_ms += ms;
         self.pass(600, &[]);
@@ -86,7 +86,7 @@ impl Stage {
         self.scene().backups().map(|it| it.state).collect()
     }
 
-    /// As they arrive at the agent.
+    /// A tablet's backup jobs as its agent receives them, after conversion to protobuf and back.
     fn jobs(&self, index: u32) -> Vec<Job> {
         let sent = wire::Desired::from(self.core.desired(&alias(index)).unwrap());
         Desired::try_from(sent).unwrap().tasks.unwrap().jobs
@@ -142,7 +142,7 @@ impl Stage {
 }
 
 #[test]
-fn a_group_takes_the_format_only_with_its_first_store() {
+fn the_log_format_is_raised_only_when_the_first_backup_store_is_added() {
     let mut stage = Stage::stable_in(format::UNASKED);
     for id in [1, 2] {
         let member = Coordinator {
@@ -211,7 +211,7 @@ fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
 }
 
 #[test]
-fn a_large_backup_that_is_under_way_is_overdue_later() {
+fn a_large_running_backup_gets_more_time_before_it_is_overdue() {
     let mut stage = Stage::proven();
     for backup in stage.core.state.backups.values_mut() {
         backup.value.copy.as_mut().unwrap().bytes_data = 1_000_000_000_000;
@@ -243,7 +243,7 @@ fn only_a_fault_of_the_backup_marks_it_damaged() {
 }
 
 #[test]
-fn a_backup_yields_to_a_switchover() {
+fn a_switchover_takes_priority_over_a_running_backup() {
     let mut stage = Stage::backed_up();
     assert_eq!(stage.jobs(2)[0].id.kind, JobKind::Copy);
     let asked = intent::switchover(
@@ -261,7 +261,7 @@ fn a_backup_yields_to_a_switchover() {
 }
 
 #[test]
-fn a_silent_tablet_loses_the_archive_and_then_its_job() {
+fn archiving_and_then_the_backup_job_move_away_from_a_silent_tablet() {
     let mut stage = Stage::backed_up();
     assert_eq!(stage.scene().policy.archiver, Some(alias(2)));
     stage.reports.remove(&2);
@@ -273,7 +273,7 @@ fn a_silent_tablet_loses_the_archive_and_then_its_job() {
 }
 
 #[test]
-fn a_gap_starts_one_backup_which_waits_for_a_collection() {
+fn an_archive_gap_starts_one_backup_which_waits_for_garbage_collection() {
     let mut stage = Stage::proven();
     let note = |stage: &mut Stage, finding| {
         let commit = backup::note(&stage.scene(), finding)?;
@@ -313,8 +313,9 @@ fn a_diverged_archive_starts_one_backup() {
 }
 
 #[test]
-fn retention_counts_proven_backups_alone() {
-    // One backup a day from Thursday 1 January: Verified, Stored, Pinned. Days of keep and log, weeks. `-` expires.
+fn retention_counts_only_verified_backups() {
+    // Columns: daily backups from Thursday 1 January (Verified, Stored, Pinned), days to keep backups, days to keep the
+    // log, weekly backups to keep, and the result, in which `-` marks an expired backup.
     for (days, keep, log, keep_weekly, left) in [
         ("VVVVVV", 0, 0, 0, "----VV"),
         ("VVVVVV", 2, 0, 0, "---VVV"),
@@ -363,9 +364,9 @@ fn a_restore_that_fails_leaves_the_set_as_it_was() {
     assert_eq!((stage.set(0), stage.jobs(0)), (&before, Vec::new()));
 }
 
-/// Only the archive still has A:10-12. Were the old lineage told what the failover kept, no restore would reach them.
+/// Only the archive still has A:10-12. Cutting the old lineage at the GTID set kept by the failover would lose them.
 #[test]
-fn an_accepted_loss_takes_nothing_back_from_the_archive() {
+fn a_failover_with_accepted_loss_keeps_the_lost_transactions_in_the_archive() {
     for kept in ["A:1-9", ""] {
         let mut stage = Stage::proven();
         stage.position(1, kept, kept);
@@ -395,7 +396,7 @@ fn an_accepted_loss_takes_nothing_back_from_the_archive() {
         let scene = stage.scene();
         let backups = scene.backups().map(|it| (it.lineage, it.state));
         assert!(backups.eq([(0, BackupState::Verified), (2, BackupState::Copying)]));
-        // Its data are not given to a copy of the new primary.
+        // The deleted tablet is refused, so that a clone of the new primary does not overwrite its data.
         stage.reports.insert(2, old);
         stage.reports(2);
         assert!(stage.core.refused(&alias(2)).is_some());

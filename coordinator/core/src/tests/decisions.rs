@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// The dead primary is fenced and its data are readable.
+/// Reports the failed primary as running again and fenced, with these GTID sets.
 pub(super) fn reveal(stage: &mut Stage, index: u32, sets: &str) {
     let epoch = stage.set(0).epoch;
     let report = stage.report(index);
@@ -14,7 +14,7 @@ pub(super) fn reveal(stage: &mut Stage, index: u32, sets: &str) {
     stage.position(index, sets, sets);
 }
 
-/// What the newest event of a kind says under a name.
+/// The evidence called `name` in the newest audit event of this kind.
 pub(super) fn said(stage: &Stage, kind: &str, name: &str) -> String {
     let mut newest = stage.core.state().events.iter().rev();
     let (_, event) = newest.find(|(_, event)| event.kind == kind).unwrap();
@@ -25,7 +25,7 @@ pub(super) fn said(stage: &Stage, kind: &str, name: &str) -> String {
 }
 
 #[test]
-fn the_first_primary_is_formed_and_opens() {
+fn a_new_replica_set_gets_its_first_primary_and_ackers() {
     let stage = Stage::stable(1);
     let set = stage.set(0);
     assert_eq!(set.epoch, Epoch(1));
@@ -37,7 +37,7 @@ fn the_first_primary_is_formed_and_opens() {
 }
 
 #[test]
-fn an_exit_leads_to_the_replica_that_received_most() {
+fn after_the_primary_exits_the_replica_that_received_most_is_promoted() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -50,7 +50,7 @@ fn an_exit_leads_to_the_replica_that_received_most() {
     stage.reports(1);
     stage.revoke(2);
     stage.reports(2);
-    // Tablet 2 has everything and must apply it first.
+    // Tablet 2 has received all transactions, and must apply them before it is promoted.
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
     assert!(
         stage
@@ -75,14 +75,14 @@ fn an_exit_leads_to_the_replica_that_received_most() {
     stage.serve(2);
     stage.reports(2);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // The old primary returns, follows, is level, and acknowledges.
+    // The old primary returns as a replica, catches up, and becomes an acker.
     stage.come_back(0, 2, "A:1-10");
     stage.reports(0);
     assert_eq!(stage.set(0).ackers, [alias(0), alias(1)].into());
 }
 
 #[test]
-fn what_an_earlier_epoch_did_not_keep_is_not_taken_for_this_one() {
+fn a_failover_ignores_transactions_discarded_in_an_earlier_epoch() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -94,7 +94,7 @@ fn what_an_earlier_epoch_did_not_keep_is_not_taken_for_this_one() {
     stage.serve(1);
     stage.position(1, "A:1-10,B:1-4", "A:1-10,B:1-4");
     stage.reports(1);
-    // One of them was away at the end of the epoch before, and has more of it than was kept.
+    // Tablet 2 missed the previous failover, and has transactions that it discarded.
     for (index, sets) in [(0, "A:1-10,B:1-4"), (2, "A:1-12,B:1-3")] {
         stage.come_back(index, 1, sets);
         stage.reports(index);
@@ -111,9 +111,9 @@ fn what_an_earlier_epoch_did_not_keep_is_not_taken_for_this_one() {
     assert_eq!(set.start_gtid, gtids("A:1-10,B:1-4"));
 }
 
-/// It is among the ackers of the new epoch, has more of the old one than was kept, and the new primary dies before it is reached.
+/// An acker has transactions that the last failover discarded, and the new primary dies before that acker connects.
 #[test]
-fn what_an_earlier_epoch_did_not_keep_is_known_before_the_next_primary_is_reached() {
+fn discarded_transactions_are_recognized_before_the_acker_reaches_its_new_primary() {
     let kept = "A:1-10,B:1-2";
     for (why, reached, primary) in [
         ("moved to the new source", None, alias(0)),
@@ -151,9 +151,10 @@ fn what_an_earlier_epoch_did_not_keep_is_known_before_the_next_primary_is_reache
     }
 }
 
-/// The only tablet that has the last write has also what nobody kept. The dead primary has what it wrote, and perhaps a little more.
+/// The only replica with the last write also has discarded transactions. The failed primary has all its own writes, and
+/// perhaps a few more.
 #[test]
-fn a_primary_is_read_where_only_a_tablet_that_needs_a_copy_has_the_last_write() {
+fn the_old_primary_is_consulted_if_only_a_diverged_tablet_has_the_last_write() {
     for own in ["A:1-10,B:1-4", "A:1-10,B:1-5"] {
         let mut stage = Stage::stable(1);
         stage.exit(0);
@@ -188,9 +189,9 @@ fn a_primary_is_read_where_only_a_tablet_that_needs_a_copy_has_the_last_write() 
     }
 }
 
-/// A primary that never opened, for its ackers never got the start of its epoch, has its own first row beyond that.
+/// The primary never opened, as its ackers lacked the epoch's start GTID set. It has that set plus its own first write.
 #[test]
-fn a_fenced_primary_with_the_start_and_a_little_more_goes_on() {
+fn a_fenced_primary_with_the_start_gtids_and_one_more_write_is_promoted_again() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -199,7 +200,7 @@ fn a_fenced_primary_with_the_start_and_a_little_more_goes_on() {
     stage.revoke(1);
     stage.revoke(2);
     stage.everybody_reports();
-    // The acker has the start while its primary is silent, and has lost it when it is asked.
+    // The acker has the start GTID set while the primary is silent, but has lost it when the failover asks.
     stage.come_back(2, 1, "A:1-10");
     stage.replication(2).heartbeat_age_ms = Some(5_000);
     stage.pass(2_000, &[1]);
@@ -215,7 +216,7 @@ fn a_fenced_primary_with_the_start_and_a_little_more_goes_on() {
 }
 
 #[test]
-fn one_answer_of_two_is_not_enough() {
+fn a_failover_waits_when_only_one_of_two_ackers_answers() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -230,7 +231,7 @@ fn one_answer_of_two_is_not_enough() {
             .unwrap()
             .contains("zone1-102")
     );
-    // Amnesia counts for revocation and not for discovery: the old primary's own data are read.
+    // An amnesiac acker counts as detached, but its GTID set proves nothing, so the old primary's data is read.
     stage.revoke(2);
     stage.report(2).amnesiac = true;
     stage.report(0).promised = Epoch(2);
@@ -270,7 +271,7 @@ fn without_ackers_the_primary_restarts_in_place() {
     );
 }
 
-/// The dead primary finds its way to a new leader before those who can take its place.
+/// The agent of the failed primary reaches a new leader before the ackers' agents do.
 #[test]
 fn a_new_leader_waits_a_moment_for_ackers_before_the_primary_restarts_in_place() {
     for come in [true, false] {
@@ -291,7 +292,7 @@ fn a_new_leader_waits_a_moment_for_ackers_before_the_primary_restarts_in_place()
 }
 
 #[test]
-fn an_establishing_primary_that_dies_is_followed_by_one_that_has_the_start() {
+fn a_new_primary_that_dies_is_replaced_only_by_a_tablet_with_the_start_gtids() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -301,16 +302,16 @@ fn an_establishing_primary_that_dies_is_followed_by_one_that_has_the_start() {
     stage.revoke(2);
     stage.everybody_reports();
     assert_eq!(stage.set(0).primary, Some(alias(1)));
-    // It dies before its only acker got the start: that acker must not become primary.
+    // The new primary dies before its only acker has the start GTID set. That acker must not be promoted.
     stage.exit(1);
     stage.reports(1);
     assert_eq!(stage.set(0).epoch, Epoch(2));
     assert_eq!(stage.set(0).restart_after, Some(Incarnation(1)));
 }
 
-/// Its host restarted and took the end of its relay log with it, after it was chosen.
+/// After the new primary was chosen, its host rebooted and lost the end of its relay log.
 #[test]
-fn an_establishing_primary_that_lost_the_start_is_followed_by_one_that_has_it() {
+fn a_new_primary_that_lost_the_start_gtids_is_replaced_by_a_tablet_that_has_them() {
     for (acker, promised, epoch) in [
         ("A:1-10", Epoch(2), Epoch(3)),
         ("A:1-10", Epoch(1), Epoch(2)),
@@ -326,7 +327,7 @@ fn an_establishing_primary_that_lost_the_start_is_followed_by_one_that_has_it() 
         stage.everybody_reports();
         assert_eq!(stage.set(0).primary, Some(alias(1)));
         stage.position(1, "A:1-9", "A:1-9");
-        // What it said before it followed this order says nothing of now.
+        // A report from before the tablet promised the current epoch is ignored.
         stage.report(1).promised = promised;
         stage.reports(1);
         assert_eq!(stage.set(0).epoch, epoch, "{acker} {promised}");
@@ -338,9 +339,9 @@ fn an_establishing_primary_that_lost_the_start_is_followed_by_one_that_has_it() 
     }
 }
 
-/// A switchover cannot know before that the candidate will not apply what the old primary wrote last.
+/// A switchover cannot know in advance that the candidate will fail to apply the old primary's last writes.
 #[test]
-fn an_establishing_primary_that_cannot_apply_the_start_is_followed_by_one_that_has_it() {
+fn a_new_primary_that_cannot_apply_the_start_gtids_is_replaced_by_one_that_has_them() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -361,9 +362,9 @@ fn an_establishing_primary_that_cannot_apply_the_start_is_followed_by_one_that_h
     assert!(event.message.contains("cannot apply"), "{}", event.message);
 }
 
-/// What some have of an epoch that nobody kept does not matter where the former primary itself can be read.
+/// Discarded transactions on some replicas do not block a failover if the former primary's data can be read.
 #[test]
-fn a_former_primary_that_can_be_read_decides_between_data_that_differ() {
+fn a_readable_former_primary_unblocks_a_failover_between_diverged_replicas() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
@@ -386,9 +387,9 @@ fn a_former_primary_that_can_be_read_decides_between_data_that_differ() {
     assert_eq!(stage.set(0).start_gtid, gtids("A:1-12"));
 }
 
-/// As above, in a switchover: the ackers lag, and the former primary, which acknowledges nothing, has all that there is.
+/// This happens in a switchover: the ackers lag, and the former primary, which is no acker, has all transactions.
 #[test]
-fn the_start_of_an_epoch_that_no_acker_has_is_taken_from_another_tablet() {
+fn a_non_acker_is_promoted_if_no_acker_has_the_start_gtids() {
     for (third, primary) in [("A:1-9", None), ("A:1-10", Some(alias(0)))] {
         let mut stage = Stage::stable(1);
         stage.exit(0);
@@ -419,14 +420,14 @@ fn the_start_of_an_epoch_that_no_acker_has_is_taken_from_another_tablet() {
 }
 
 #[test]
-fn an_acker_that_missed_the_end_of_an_epoch_counts_if_its_primary_goes_on() {
+fn an_acker_that_missed_a_failover_stays_an_acker_if_the_same_primary_is_chosen() {
     let mut stage = Stage::stable(1);
     stage.exit(0);
     stage.reports(0);
     stage.position(1, "A:1-9", "A:1-9");
     stage.revoke(1);
     reveal(&mut stage, 0, "A:1-10");
-    // Another that could go on is waited for as long as it may answer.
+    // The failover waits while another candidate may still answer.
     stage.pass(400, &[2]);
     assert_eq!(stage.set(0).primary, None);
     stage.pass(1_000, &[2]);
@@ -434,7 +435,7 @@ fn an_acker_that_missed_the_end_of_an_epoch_counts_if_its_primary_goes_on() {
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
-/// Tablet 0 is primary, then 1, then 0 again. What tablet 2 says of itself meanwhile decides who counts as acker at last.
+/// Makes tablet 0 primary, then 1, then 0 again, and returns the ackers. `says` edits tablet 2's report meanwhile.
 fn ackers_when_the_first_is_primary_again(says: impl Fn(&mut Report)) -> BTreeSet<TabletAlias> {
     let mut stage = Stage::stable(1);
     let mut fourth = fresh_report(3);
@@ -477,9 +478,9 @@ fn ackers_when_the_first_is_primary_again(says: impl Fn(&mut Report)) -> BTreeSe
 fn an_acker_that_missed_an_epoch_counts_when_its_primary_is_primary_again() {
     let with_it: BTreeSet<_> = [alias(2), alias(3)].into();
     let without: BTreeSet<_> = [alias(3)].into();
-    // It has heard nothing: it may acknowledge what tablet 0 writes.
+    // Tablet 2 missed both failovers, so it may still acknowledge the writes of tablet 0.
     assert_eq!(ackers_when_the_first_is_primary_again(|_| ()), with_it);
-    // Its agent has heard, and could not move a mysqld that hangs.
+    // Tablet 2's agent knows the new epoch, but could not repoint its hanging mysqld.
     let hangs = |report: &mut Report| {
         report.promised = Epoch(2);
         report.mysqld = MysqldState::Unresponsive { since_ms: 100 };
@@ -492,7 +493,7 @@ fn an_acker_that_missed_an_epoch_counts_when_its_primary_is_primary_again() {
             replication.source_uuid = fresh_report(1).server_uuid;
         }
     };
-    // The primary's address is another one since, and the old one still works.
+    // The primary's address has changed since, and the old address still works.
     let follows_as_before = |report: &mut Report| {
         report.promised = Epoch(2);
         if let Some(replication) = &mut report.replication {

@@ -18,7 +18,7 @@ fn why_not(stage: &mut Stage, index: u32, accept_loss: bool) -> String {
 }
 
 #[test]
-fn a_tablet_without_a_part_goes_once_it_is_silent() {
+fn a_tablet_without_a_role_can_be_deleted_once_it_is_silent() {
     let mut stage = Stage::stable(1);
     let mut retired = fresh_report(3);
     retired.tablet.replica_set = set_name(0);
@@ -34,7 +34,7 @@ fn a_tablet_without_a_part_goes_once_it_is_silent() {
 }
 
 #[test]
-fn a_tablet_with_a_part_stays() {
+fn a_primary_or_acker_cannot_be_deleted() {
     let mut stage = Stage::stable(1);
     stage.pass(1_200, &[1]);
     let why = why_not(&mut stage, 1, true);
@@ -49,9 +49,9 @@ fn a_tablet_with_a_part_stays() {
     );
 }
 
-/// The primary and one of two ackers are gone: the other one need not have every acknowledged write.
+/// The primary and one of two ackers are lost. The remaining acker may lack acknowledged writes.
 #[test]
-fn a_failover_goes_on_without_what_is_given_up() {
+fn a_blocked_failover_continues_after_a_tablet_is_deleted_with_accept_loss() {
     let mut stage = Stage::stable(1);
     stage.position(1, "A:1-9", "A:1-9");
     stage.position(2, "A:1-9", "A:1-12");
@@ -78,7 +78,7 @@ fn a_failover_goes_on_without_what_is_given_up() {
     let told = stage.core.state().events.iter();
     let mut told = told.map(|(_, event)| &event.message);
     assert!(told.any(|message| message.contains("was deleted with --accept-loss")));
-    // It comes back as one that was never heard of, and what it has more is nobody's.
+    // The deleted tablet returns and registers as a new one. With its extra transactions it is not made an acker.
     stage.serve(1);
     stage.come_back(2, 1, "A:1-12");
     stage.pass(1_000, &[0]);
@@ -96,7 +96,7 @@ pub(super) fn lose_source(stage: &mut Stage, index: u32) {
 }
 
 #[test]
-fn a_replica_set_goes_with_its_last_tablet() {
+fn deleting_the_last_tablet_deletes_its_replica_set() {
     let mut stage = Stage::stable(1);
     stage.step(Event::Reported {
         report: Box::new(fresh_report(3)),

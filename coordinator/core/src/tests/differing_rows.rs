@@ -15,7 +15,7 @@ fn with_differences(differing: &[u32]) -> Stage {
 }
 
 #[test]
-fn a_failover_avoids_wrong_rows_but_keeps_every_acknowledged_write() {
+fn a_failover_avoids_tablets_with_differing_rows_but_keeps_acknowledged_writes() {
     for (differing, of_first, expected) in [
         (vec![1], "A:1-9", 2),
         (vec![2], "A:1-9", 1),
@@ -39,7 +39,7 @@ fn a_failover_avoids_wrong_rows_but_keeps_every_acknowledged_write() {
 }
 
 #[test]
-fn a_switchover_avoids_wrong_rows_unless_the_tablet_is_named() {
+fn a_switchover_avoids_a_tablet_with_differing_rows_unless_it_is_named() {
     let stage = with_differences(&[1]);
     assert_eq!(findings::ids(&stage), "rows-differ");
     let (state, health) = (stage.core.state(), stage.core.health());

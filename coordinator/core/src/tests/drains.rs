@@ -14,7 +14,7 @@ fn blocked(stage: &Stage) -> String {
     stage.core.blocked(&set_name(0)).unwrap_or_default()
 }
 
-/// What becomes of a drained primary.
+/// The expected outcome for a drained primary.
 enum Then {
     HandsOverTo(u32),
     Stays(&'static str),
@@ -22,7 +22,7 @@ enum Then {
 }
 
 #[test]
-fn a_drained_primary_hands_over_where_another_is_fit() {
+fn a_drained_primary_switches_over_if_there_is_a_suitable_replica() {
     use Then::{HandsOverTo, Nothing, Stays};
     type Spoil = fn(&mut Stage);
     let nothing: Spoil = |_| {};
@@ -82,12 +82,12 @@ fn a_drained_primary_hands_over_where_another_is_fit() {
 }
 
 #[test]
-fn what_was_taken_back_is_not_tried_at_once_and_the_order_can_be_taken_back() {
+fn a_rolled_back_drain_switchover_is_retried_after_a_pause_until_undrained() {
     let mut stage = Stage::stable_in(format::DRAINS);
     drain(&mut stage, &[0], true).unwrap();
     stage.pass(500, &[]);
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
-    // It does not become read-only in time.
+    // The primary does not become read-only in time.
     stage.pass(3_000, &[]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
     assert!(
@@ -110,7 +110,7 @@ fn what_was_taken_back_is_not_tried_at_once_and_the_order_can_be_taken_back() {
 }
 
 #[test]
-fn a_failover_takes_a_drained_tablet_last() {
+fn a_drained_tablet_is_the_last_choice_in_a_failover() {
     for (drained, then) in [(1, 2), (2, 1)] {
         let mut stage = Stage::stable_in(format::DRAINS);
         drain(&mut stage, &[drained], true).unwrap();
@@ -126,7 +126,7 @@ fn a_failover_takes_a_drained_tablet_last() {
 }
 
 #[test]
-fn orders_are_idempotent_and_name_what_is_wrong() {
+fn drain_requests_are_idempotent_and_invalid_ones_are_explained() {
     let mut stage = Stage::stable_in(format::DRAINS);
     for drained in [true, true, false, false] {
         drain(&mut stage, &[1], drained).unwrap();
@@ -148,7 +148,7 @@ fn orders_are_idempotent_and_name_what_is_wrong() {
 #[test]
 fn a_primary_that_is_about_to_be_stopped_hands_over() {
     let mut stage = Stage::stable_in(format::NEWEST);
-    // A replica that stops has nothing to hand over, and gets nothing.
+    // Stopping a replica causes no switchover, and that replica is not chosen as the next primary.
     stage.report(1).stop_asked = true;
     stage.everybody_reports();
     stage.pass(1_000, &[]);
@@ -162,7 +162,7 @@ fn a_primary_that_is_about_to_be_stopped_hands_over() {
 }
 
 #[test]
-fn one_that_nobody_can_follow_says_so_before_it_is_stopped() {
+fn a_stopping_primary_without_a_successor_is_reported_as_blocked() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for index in [0, 1, 2] {
         stage.report(index).stop_asked = true;
@@ -207,7 +207,7 @@ fn schema_tasks(stage: &Stage) -> Vec<u64> {
 }
 
 #[test]
-fn a_schema_change_comes_to_its_end_before_the_primary_hands_over() {
+fn a_switchover_waits_for_a_running_schema_change() {
     let mut stage = Stage::stable_in(format::DRAINS);
     change_schema(&mut stage, 10);
     drain(&mut stage, &[0], true).unwrap();
@@ -225,9 +225,9 @@ fn a_schema_change_comes_to_its_end_before_the_primary_hands_over() {
     assert_eq!(stage.set(0).phase, handing_over_to(1));
 }
 
-/// A primary hears of its epoch in the same words, which must not become too many.
+/// Schema changes travel in the same desired state as the epoch, so that message must stay small.
 #[test]
-fn many_large_schema_changes_are_told_one_after_the_other() {
+fn many_large_schema_changes_are_sent_to_the_primary_in_batches() {
     let mut stage = Stage::stable_in(format::DRAINS);
     for _ in 0..12 {
         change_schema(&mut stage, 100 << 10);

@@ -5,7 +5,7 @@ use super::*;
 const TABLE: &str = "shop.old (MyISAM)";
 
 #[test]
-fn tables_are_told_once_and_again_when_they_change() {
+fn non_innodb_tables_are_audited_once_and_again_when_the_list_changes() {
     let mut stage = Stage::stable(1);
     let told = |stage: &Stage| {
         let kinds = stage.kinds();
@@ -17,7 +17,7 @@ fn tables_are_told_once_and_again_when_they_change() {
         (vec![TABLE], 1),
         (vec![TABLE, "shop.other (CSV)"], 2),
     ] {
-        // All have the same, and the primary tells.
+        // All tablets report the same tables; the event comes from the primary's report.
         for index in 0..3 {
             stage.report(index).not_copied = tables.iter().map(ToString::to_string).collect();
             stage.reports(index);
@@ -27,11 +27,11 @@ fn tables_are_told_once_and_again_when_they_change() {
 }
 
 #[test]
-fn who_lacks_rows_does_not_become_primary_while_another_has_them() {
+fn a_tablet_that_lacks_non_innodb_rows_is_not_promoted_while_another_has_them() {
     for (lacking, expected) in [
         (vec![1], Some(alias(2))),
         (vec![2], Some(alias(1))),
-        // The dead one has them.
+        // Only the failed primary has the rows.
         (vec![1, 2], None),
     ] {
         let mut stage = Stage::stable(1);

@@ -2,9 +2,9 @@
 
 use super::{decisions::reveal, *};
 
-/// And then the primary dies.
+/// An acker commits an errant transaction, and then the primary dies.
 #[test]
-fn what_an_acker_wrote_itself_is_not_taken_for_the_epochs() {
+fn a_failover_does_not_adopt_the_errant_transactions_of_an_acker() {
     for (of_other, of_errant) in [("A:1-10", "A:1-10"), ("A:1-10", "A:1-9")] {
         let mut stage = Stage::stable(1);
         let own = stage.report(2).server_uuid.clone().unwrap();
@@ -24,9 +24,9 @@ fn what_an_acker_wrote_itself_is_not_taken_for_the_epochs() {
     }
 }
 
-/// The only acker that has the last write wrote something itself: the former primary's own data are better.
+/// The only acker with the last write also has an errant transaction, so the former primary's data is preferred.
 #[test]
-fn a_primary_is_read_where_only_an_acker_that_wrote_itself_has_the_last_write() {
+fn the_old_primary_is_consulted_if_only_an_errant_acker_has_the_last_write() {
     let mut stage = Stage::stable(1);
     let own = stage.report(2).server_uuid.clone().unwrap();
     stage.exit(0);
@@ -54,9 +54,9 @@ fn write_itself(stage: &mut Stage, index: u32, server_uuid: &str) {
     gtid.received = gtid.received.union(&errant);
 }
 
-/// Its ackers were told of another address, and forget at that whom they followed.
+/// The ackers were given a new address for the primary, which makes them forget its server UUID.
 #[test]
-fn what_was_received_of_a_primary_that_has_moved_counts() {
+fn a_failover_keeps_transactions_from_a_primary_whose_address_changed() {
     for format in [format::FIRST, format::NEWEST] {
         let mut stage = Stage::stable_in(format);
         stage.exit(0);
@@ -83,7 +83,7 @@ fn what_was_received_of_a_primary_that_has_moved_counts() {
         stage.everybody_reports();
         stage.exit(1);
         if format >= format::WRITERS {
-            // Nor does its agent know who ran there.
+            // The primary's agent does not know its server UUID either.
             stage.report(1).server_uuid = None;
         }
         stage.reports(1);

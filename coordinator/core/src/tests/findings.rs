@@ -13,7 +13,7 @@ use crate::{
     findings::{ClusterView, Finding, Host, Hosts, findings, objections_to_stop},
 };
 
-/// Three coordinators, of which the last was heard so long ago.
+/// The status of three coordinators, the last of which was heard from `last_ms` ago.
 fn group(stage: &Stage, last_ms: u64) -> NodeStatus {
     let member = |(id, ms)| MemberStatus {
         id,
@@ -34,7 +34,7 @@ fn found(stage: &Stage, status: &NodeStatus, certificate_ms: Option<u64>) -> Str
     found_with(stage, status, certificate_ms, &Hosts::new())
 }
 
-/// The ids of all findings while everything is well with coordinators and hosts.
+/// The ids of all findings, assuming healthy coordinators and hosts.
 pub(super) fn ids(stage: &Stage) -> String {
     found(stage, &group(stage, 0), None)
 }
@@ -140,7 +140,7 @@ fn each_fault_has_its_findings() {
     );
 }
 
-/// The findings about tablet 1 while an idle reader has blocked somebody there for so long.
+/// The findings about tablet 1 when an idle reader has blocked statements or the applier there for `waited_ms`.
 fn behind_a_reader(waited_ms: u64, statements: u32) -> Vec<Finding> {
     let mut stage = Stage::stable(1);
     let stops_applier = statements == 0;
@@ -187,7 +187,7 @@ fn a_long_wait_for_a_lock_names_the_blocker() {
 }
 
 #[test]
-fn one_agent_without_accounts_makes_all_users_share_one() {
+fn one_agent_without_per_user_accounts_makes_all_users_share_one_account() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for index in [0, 1] {
         stage.report(index).knows_users = true;
@@ -218,7 +218,7 @@ fn each_fault_of_a_host_has_its_finding() {
     type Fault = fn(&mut HostFacts);
     let cases: [(Fault, &str); 16] = [
         (|_| {}, ""),
-        // The answer may have been on its way for all the time that the leader waited.
+        // The host's answer may have been in transit for as long as the leader waited, so this is no clock skew.
         (|it| it.unix_ms = 22_000, ""),
         (|it| it.unix_ms = 24_000, "clock-off"),
         (|it| it.unix_ms = 7_000, "clock-off"),
@@ -276,7 +276,7 @@ fn each_fault_of_a_host_has_its_finding() {
 }
 
 #[test]
-fn a_silent_agent_is_no_dead_primary_and_a_new_leader_raises_no_alarm() {
+fn a_silent_agent_is_not_reported_as_a_dead_primary_and_a_new_leader_raises_no_alarm() {
     for (silent, is_severe) in [(&[0][..], false), (&[0, 1, 2], true)] {
         let mut stage = Stage::stable(1);
         stage.pass(4_000, silent);
@@ -310,7 +310,7 @@ fn a_host_may_stop_while_others_carry_its_work() {
     assert_eq!(may(&stage, 9_000), ["zone1-102", "c3"]);
 }
 
-/// The tablets of which this part may stop.
+/// The tablets on which `part` may be stopped.
 fn may_stop(stage: &Stage, part: HostPart) -> Vec<u32> {
     let sight = ClusterView {
         core: &stage.core,
@@ -330,7 +330,7 @@ fn an_agent_may_restart_unless_another_tablet_is_down() {
 }
 
 #[test]
-fn a_drained_tablet_takes_the_only_turn_of_three() {
+fn while_one_of_three_tablets_is_drained_no_other_may_stop_or_drain_exclusively() {
     let mut stage = Stage::stable_in(format::DRAINS);
     let drain = |stage: &Stage, index| {
         intent::check_exclusive_drain(stage.core.state(), &[alias(index)])?;
@@ -351,7 +351,7 @@ fn a_drained_tablet_takes_the_only_turn_of_three() {
 }
 
 #[test]
-fn a_held_primary_starts_again_in_place() {
+fn the_primary_restarts_in_place_while_failovers_are_paused() {
     let mut stage = Stage::stable_in(format::HOLDS);
     hold(&mut stage, 60_000);
     stage.exit(0);
@@ -363,7 +363,7 @@ fn a_held_primary_starts_again_in_place() {
 }
 
 #[test]
-fn a_lost_primary_is_replaced_when_its_hold_ends() {
+fn a_lost_primary_is_replaced_when_the_failover_pause_ends() {
     let ends: [fn(&mut Stage); 2] = [|it| hold(it, 0), |it| it.now.unix_ms += 60_000];
     for end in ends {
         let mut stage = Stage::stable_in(format::HOLDS);

@@ -62,7 +62,7 @@ impl Stage {
 }
 
 #[test]
-fn nobody_is_primary_until_all_have_left_the_old_server() {
+fn no_primary_is_chosen_until_all_tablets_stop_following_the_old_server() {
     let mut stage = Stage::level();
     stage.pass(20_000, &[]);
     assert_eq!(
@@ -82,7 +82,7 @@ fn nobody_is_primary_until_all_have_left_the_old_server() {
 }
 
 #[test]
-fn it_opens_only_when_every_tablet_has_the_same_end() {
+fn a_following_set_opens_only_when_all_tablets_reached_the_same_final_position() {
     type Change = fn(&mut Stage);
     let rows: [(Change, &str); 5] = [
         (
@@ -150,7 +150,7 @@ fn the_primary_stays_until_every_tablet_has_the_dump() {
 }
 
 #[test]
-fn a_set_with_keyspaces_never_follows_and_forgetting_leaves_none() {
+fn a_set_with_keyspaces_cannot_follow_and_forgetting_a_follow_leaves_no_keyspace() {
     let mut stage = Stage::level();
     let create = |desk: intent::backups::LeaderView<'_>, id: &str| {
         intent::create_keyspace(desk.state, &"live".parse().unwrap(), None, id, desk.now)
@@ -177,12 +177,12 @@ fn has_password(bytes: &[u8]) -> bool {
 }
 
 #[test]
-fn no_log_entry_state_or_backup_has_the_password() {
+fn no_log_entry_state_or_backup_contains_the_followed_servers_password() {
     let stage = Stage::level();
     let command = stage.core.desk(stage.now).follow(&asked(None), "again");
     assert!(!has_password(&codec::encode_command(&command.unwrap())));
     assert!(!has_password(&codec::encode_state(stage.core.state())));
-    // As an earlier version has stored it.
+    // A record with the password in it, as an earlier version stored it.
     let mut state = stage.core.state().clone();
     let record = &mut state.follows.get_mut(&set_name(0)).unwrap().value;
     record.take_password_of(&asked(None));
@@ -196,7 +196,7 @@ fn no_log_entry_state_or_backup_has_the_password() {
 }
 
 #[test]
-fn a_password_goes_to_its_own_server_alone() {
+fn a_password_is_not_used_for_a_different_source_server() {
     let mut other = Follow {
         source: endpoint(8),
         ..asked(None).without_password()
@@ -206,7 +206,7 @@ fn a_password_goes_to_its_own_server_alone() {
 }
 
 #[test]
-fn a_lost_password_is_named_with_its_remedy() {
+fn the_error_for_a_lost_password_explains_how_to_fix_it() {
     let mut stage = Stage::level();
     let denied = "Access denied for user 'mover'@'host' (using password: NO)";
     stage.all(|it| it.followed = Some(Followed::Waits(denied.to_owned())));

@@ -8,7 +8,7 @@ use vt_proto::{
 use super::{leaving::refused, records::ask_for, writes::say, *};
 use crate::failover::{copying::WAITING_MS, leaving::LOST_MS};
 
-/// A fourth tablet of the first set, which follows tablet 0 and has stopped to acknowledge whenever it is asked.
+/// Adds a fourth tablet to the first set. It replicates from tablet 0 and always reports that it is not acknowledging.
 fn add_spare(stage: &mut Stage) {
     let mut spare = fresh_report(3);
     spare.tablet.replica_set = set_name(0);
@@ -19,7 +19,7 @@ fn add_spare(stage: &mut Stage) {
     stage.reports(3);
 }
 
-/// A leader takes over a set that has come by other ways to where it is.
+/// Edits the replica set's record directly, and lets a new leader take over.
 fn put_into(stage: &mut Stage, change: impl FnOnce(&mut ReplicaSet)) {
     let mut state = stage.core.state().clone();
     change(&mut state.replica_sets.get_mut(&set_name(0)).unwrap().value);
@@ -36,15 +36,15 @@ fn a_spare_takes_the_place_of_lost_ackers() {
     stage.pass(LOST_MS + 400, &[1, 2]);
     let ackers = &stage.set(0).ackers;
     assert!(ackers.contains(&alias(3)), "{ackers:?}");
-    // Then they leave, and not the one that is there: it is the only one that acknowledges.
+    // Then the lost ackers are removed. The spare stays, because it is the only one that acknowledges.
     stage.pass(LOST_MS + 400, &[1, 2]);
     let leaving = stage.set(0).leaving.as_ref().map(|it| &it.acker);
     assert_eq!(leaving, Some(&alias(1)));
 }
 
-/// Its host belonged to another replica set, or it was away when the coordinators began again from a copy.
+/// A tablet promised a higher epoch: its host was in another replica set, or was down when coordinators were restored.
 #[test]
-fn a_tablet_that_has_promised_more_keeps_nobody_from_leaving() {
+fn a_tablet_with_a_higher_promised_epoch_does_not_block_removing_an_acker() {
     let mut stage = Stage::stable_in(format::NEWEST);
     add_spare(&mut stage);
     stage.pass(2_000, &[2]);
@@ -61,9 +61,9 @@ fn a_tablet_that_has_promised_more_keeps_nobody_from_leaving() {
     assert_eq!(leaving, Some(&alias(2)));
 }
 
-/// The only acker has a full disk and hears nothing more, and nobody can take the primary's place.
+/// The only acker has a full disk and is disconnected, and no tablet can replace the primary.
 #[test]
-fn who_returns_acknowledges_where_nobody_else_can() {
+fn a_returning_tablet_becomes_an_acker_when_no_other_can_acknowledge() {
     let mut stage = Stage::stable_in(format::NEWEST);
     put_into(&mut stage, |set| {
         set.ackers = [alias(1)].into();
@@ -84,9 +84,10 @@ fn who_returns_acknowledges_where_nobody_else_can() {
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
-/// Two tablets are gone since tablet 0 was primary of epoch 1, and nothing says that they have left it. It becomes primary again.
+/// Two tablets have been unreachable since tablet 0 was primary of epoch 1, and may still replicate from it. Tablet 0
+/// becomes primary again.
 #[test]
-fn who_is_gone_does_not_fill_the_places_after_a_switchover() {
+fn unreachable_ackers_do_not_displace_a_live_one_after_a_switchover() {
     let mut stage = Stage::stable(1);
     add_spare(&mut stage);
     let start = GtidSet::new();
@@ -103,7 +104,7 @@ fn who_is_gone_does_not_fill_the_places_after_a_switchover() {
     stage.report(0).serving = None;
     stage.replicate(0, 1);
     stage.serve(1);
-    // Heard once, so that it is known whom they follow.
+    // All tablets report once, so that the leader knows their replication sources.
     stage.everybody_reports();
     stage.pass(1_400, &[2, 3]);
     let asked = ask_for(&stage, 0);
@@ -119,7 +120,7 @@ fn who_is_gone_does_not_fill_the_places_after_a_switchover() {
 }
 
 #[test]
-fn a_stranger_is_let_in_once_it_has_stopped() {
+fn a_new_tablet_is_locked_out_until_it_has_stopped_acknowledging() {
     let mut stage = Stage::stable_in(format::NEWEST);
     add_spare(&mut stage);
     assert!(refused(&stage).is_empty(), "it has");
@@ -144,9 +145,9 @@ fn a_stranger_is_let_in_once_it_has_stopped() {
     }
 }
 
-/// Both ackers are gone, and the tablet that is to take their place needs a copy, which waits for the commits that wait for acknowledgements.
+/// Both ackers are lost. Their replacement needs a clone, which is blocked by commits that wait for acknowledgements.
 #[test]
-fn a_primary_starts_anew_where_a_copy_waits_for_its_commits() {
+fn the_primary_restarts_when_its_waiting_commits_block_a_clone() {
     let waiting = (Some(WriteCause::Acknowledgements), DiskState::Good);
     for (gone, awaits_copy, restarts) in [
         (&[1, 2][..], true, true),
@@ -165,7 +166,8 @@ fn a_primary_starts_anew_where_a_copy_waits_for_its_commits() {
         assert_eq!(stage.set(0).restart_after, expected, "{gone:?}");
         assert_eq!(stage.set(0).epoch, Epoch(1));
     }
-    // The ackers themselves: their data are new, and the primary looks as if it were cut off from them. A stricter policy waits for them too.
+    // Here the ackers themselves need the clone: their data is new, and the primary seems cut off from them. A stricter
+    // durability policy also waits for them.
     let mut stage = Stage::stable_in(format::NEWEST);
     put_into(&mut stage, |set| {
         set.raising = Some(Raising {
@@ -184,9 +186,9 @@ fn a_primary_starts_anew_where_a_copy_waits_for_its_commits() {
     assert_eq!(stage.set(0).restart_after, Some(Incarnation(1)));
 }
 
-/// Its recovery takes as long as it takes, and nobody else could open.
+/// Crash recovery can take any length of time, and no other tablet could accept writes.
 #[test]
-fn a_primary_that_starts_anew_for_a_copy_is_given_its_time() {
+fn a_primary_that_restarts_for_a_clone_is_not_failed_over() {
     for (awaits_copy, epoch) in [(true, Epoch(1)), (false, Epoch(2))] {
         let mut stage = Stage::stable_in(format::NEWEST);
         add_spare(&mut stage);
@@ -212,12 +214,12 @@ fn a_primary_that_starts_anew_for_a_copy_is_given_its_time() {
     }
 }
 
-/// The only acker was made anew, and the first row of the new primary waits for it.
+/// The only acker was rebuilt, and the new primary's first write waits for its acknowledgement.
 #[test]
-fn a_chosen_primary_starts_anew_where_a_copy_waits_for_its_first_row() {
+fn a_new_primary_restarts_when_its_waiting_first_write_blocks_a_clone() {
     for (restart_after, expected) in [
         (None, Some(Incarnation(1))),
-        // It has been started in place already, and writes nothing before its acker is connected.
+        // The primary was already restarted in place, and writes nothing until its acker is connected.
         (Some(Incarnation(0)), Some(Incarnation(0))),
     ] {
         let mut stage = Stage::stable(1);

@@ -47,7 +47,7 @@ fn state() -> State {
     state
 }
 
-/// As the leader does it, if the coordinators understand this format. Returns the number of changes.
+/// Commits a command like the leader, with coordinators that know format `understood`. Returns the number of changes.
 fn commit(state: &mut State, command: Command, understood: u32) -> Result<usize, Refusal> {
     let command = intent::within_format(state, &Default::default(), |_| Some(understood), command)?;
     let command = codec::command_from(&codec::encode_command(&command), understood).unwrap();
@@ -56,7 +56,7 @@ fn commit(state: &mut State, command: Command, understood: u32) -> Result<usize,
 }
 
 #[test]
-fn a_large_vschema_takes_the_new_format_and_is_then_altered_in_small_steps() {
+fn a_large_vschema_raises_the_log_format_and_is_then_altered_with_small_commands() {
     let mut state = state();
     let small = intent::apply_vschema(&state, &shop(), parts(100), "small", NOW).unwrap();
     commit(&mut state, small, format::NEWEST).unwrap();
@@ -82,7 +82,7 @@ fn a_large_vschema_takes_the_new_format_and_is_then_altered_in_small_steps() {
 }
 
 #[test]
-fn a_sharding_takes_the_new_format_at_its_start_if_only_its_switch_is_large() {
+fn a_sharding_raises_the_log_format_at_its_start_if_its_switch_will_be_large() {
     for (tables, expected) in [(100, format::WORKFLOWS), (700, format::LARGE_COMMANDS)] {
         let mut state = state();
         let kind = Kind::ShardKeyspace(Sharding {
@@ -100,7 +100,7 @@ fn a_sharding_takes_the_new_format_at_its_start_if_only_its_switch_is_large() {
 }
 
 #[test]
-fn a_refusal_names_the_limit() {
+fn an_oversized_vschema_is_refused_with_the_exceeded_limit() {
     let state = state();
     let one = |spec: String| vec![("t".to_owned(), spec)];
     for (tables, limit) in [

@@ -6,14 +6,14 @@ use vt_proto::topology::Leaving;
 use super::*;
 use crate::failover::leaving::{LOST_MS, STEP_MS, still_locked_out};
 
-/// A stable set in the newest format whose tablet 2 has lost its source and whose others are well.
+/// A stable set in the newest format, in which only tablet 2 has lost its replication connection.
 fn losing() -> Stage {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.replication(2).io = ThreadState::Connecting;
     stage
 }
 
-/// The orders that follow from the record as it is.
+/// The generation of the current desired state.
 fn generation(stage: &Stage) -> Generation {
     stage.core.desired(&alias(0)).unwrap().generation
 }
@@ -30,14 +30,14 @@ fn confirm(stage: &Stage) -> bool {
 }
 
 #[test]
-fn an_acker_leaves_when_it_is_silent_and_others_have_what_it_had() {
+fn an_acker_is_removed_once_it_stops_acknowledging_and_others_have_its_transactions() {
     let mut stage = losing();
     stage.pass(LOST_MS - 400, &[]);
     assert_eq!(stage.set(0).leaving, None, "a moment is no loss");
     stage.pass(800, &[]);
     assert_eq!(stage.set(0).leaving, leaving(false));
     assert_eq!((stage.goal(2), confirm(&stage)), (Goal::Revoke, false));
-    // A claim under older orders, or for the epoch, says nothing of now.
+    // Confirmations for an older generation, or only for the epoch, are ignored.
     let asked = generation(&stage);
     stage.report(2).revoked = Some(Epoch(1));
     stage.report(2).silent = Some(Generation(asked.0 - 1));
@@ -51,7 +51,7 @@ fn an_acker_leaves_when_it_is_silent_and_others_have_what_it_had() {
     assert_eq!((stage.goal(2), confirm(&stage)), (Goal::Revoke, true));
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).ackers.len(), 2, "the primary's row was older");
-    // Another leader goes on from the record.
+    // A new leader continues from the stored record.
     stage.step(Event::LeadershipLost);
     stage.step(Event::LeadershipGained);
     stage.everybody_reports();
@@ -68,14 +68,14 @@ fn an_acker_leaves_when_it_is_silent_and_others_have_what_it_had() {
         ["acker zone1-101", "leaving zone1-102", "primary zone1-100"]
     );
 
-    // So the next loss is survivable; and who returns acknowledges again.
+    // The set can now survive the next loss. A tablet that returns becomes an acker again.
     stage.replicate(2, 0);
     stage.reports(2);
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
 #[test]
-fn an_acker_that_needs_a_copy_leaves_first() {
+fn an_acker_that_needs_a_clone_is_first_removed_from_the_ackers() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.exit(0);
     stage.reports(0);
@@ -101,7 +101,7 @@ fn an_acker_that_needs_a_copy_leaves_first() {
 }
 
 #[test]
-fn an_acker_that_wrote_something_itself_leaves_first() {
+fn an_acker_with_an_errant_transaction_is_first_removed_from_the_ackers() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let own = stage.report(2).server_uuid.clone().unwrap();
     let before = stage.report(2).gtid.clone().unwrap();
@@ -123,13 +123,13 @@ fn an_acker_that_wrote_something_itself_leaves_first() {
 }
 
 #[test]
-fn an_acker_that_cannot_apply_leaves_first() {
+fn an_acker_whose_applier_is_stuck_is_first_removed_from_the_ackers() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let replication = stage.replication(2);
     replication.sql = ThreadState::Off;
     replication.applier_error = Some("the row to change is not here".to_owned());
     stage.pass(3 * LOST_MS, &[]);
-    // Its agent starts it again; until that is known not to help, it stays.
+    // The agent restarts the applier. The tablet stays an acker until that is known not to help.
     assert_eq!(stage.set(0).leaving, None);
     stage.replication(2).stuck = true;
     stage.pass(400, &[]);
@@ -138,9 +138,9 @@ fn an_acker_that_cannot_apply_leaves_first() {
     assert!(event.message.contains("is not here"), "{}", event.message);
 }
 
-/// Each start of its applier looks for a moment as if it replicated.
+/// After each restart of its applier, the tablet briefly seems to replicate.
 #[test]
-fn one_that_cannot_apply_does_not_acknowledge_again_before_its_copy() {
+fn a_tablet_with_a_stuck_applier_is_not_an_acker_again_until_it_is_cloned() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.replication(2).stuck = true;
     stage.pass(LOST_MS, &[]);
@@ -159,9 +159,9 @@ fn one_that_cannot_apply_does_not_acknowledge_again_before_its_copy() {
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
-/// It has more than the other one, or the same.
+/// The broken replica has received more than the other replica, or the same.
 #[test]
-fn one_that_cannot_apply_is_no_successor() {
+fn a_replica_with_an_applier_error_is_not_promoted() {
     for (received, has_more) in [("A:1-12", true), ("A:1-10", false)] {
         let mut stage = Stage::stable_in(format::NEWEST);
         stage.position(1, "A:1-10", "A:1-10");
@@ -191,9 +191,9 @@ fn one_that_cannot_apply_is_no_successor() {
     }
 }
 
-/// A statement that kills mysqld is sent again to the next one.
+/// A statement that crashes mysqld is retried on the next primary.
 #[test]
-fn primaries_that_end_one_after_the_other_are_told_as_such() {
+fn repeated_primary_crashes_are_pointed_out_in_the_audit_log() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.position(2, "A:1-10", "A:1-12");
     let replication = stage.replication(2);
@@ -213,7 +213,7 @@ fn primaries_that_end_one_after_the_other_are_told_as_such() {
         stage.reports(0);
         stage.now.unix_ms += 60_000;
     }
-    // Much later it is an accident again.
+    // A crash much later is treated as an isolated one again.
     stage.now.unix_ms += 600_000;
     stage.exit(0);
     stage.reports(0);
@@ -222,7 +222,7 @@ fn primaries_that_end_one_after_the_other_are_told_as_such() {
 }
 
 #[test]
-fn a_primary_that_dies_after_an_acker_left_has_a_successor() {
+fn a_failover_succeeds_after_an_acker_was_removed() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.report(2).silent = Some(generation(&stage));
@@ -235,9 +235,9 @@ fn a_primary_that_dies_after_an_acker_left_has_a_successor() {
     assert_eq!(stage.set(0).epoch, Epoch(2));
 }
 
-/// Until the last commit it counts: a failover in between waits for it.
+/// An acker counts until its removal is committed, so a failover before that waits for it.
 #[test]
-fn a_primary_that_dies_while_an_acker_leaves_waits_for_it() {
+fn a_failover_during_the_removal_of_an_acker_waits_for_that_acker() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.report(2).silent = Some(generation(&stage));
@@ -254,7 +254,7 @@ fn a_primary_that_dies_while_an_acker_leaves_waits_for_it() {
 }
 
 #[test]
-fn an_acker_that_is_needed_after_all_acknowledges_again() {
+fn the_removal_of_an_acker_is_rolled_back_if_it_is_still_needed() {
     type Spoil = fn(&mut Stage);
     let cases: [(&str, Spoil); 2] = [
         ("missing: zone1-101", |stage| {
@@ -292,7 +292,8 @@ fn an_acker_that_is_needed_after_all_acknowledges_again() {
     }
 }
 
-/// Its agent does not answer and its mysqld may be alive: the proof is the primary's, and holds until the lost one has stopped.
+/// The acker's agent is silent but its mysqld may be running, so the primary confirms a lock-out, which lasts until the
+/// acker has stopped.
 #[test]
 fn an_acker_whose_host_is_silent_is_locked_out() {
     let mut stage = Stage::stable_in(format::NEWEST);
@@ -302,7 +303,7 @@ fn an_acker_whose_host_is_silent_is_locked_out() {
     assert_eq!(stage.set(0).leaving, leaving(false));
     assert_eq!(refused(&stage), [account(2)]);
     assert_eq!(stage.goal(2), Goal::Revoke, "if it hears it");
-    // A claim under older orders says nothing of it.
+    // A lock-out confirmed for an older generation is ignored.
     let asked = generation(&stage);
     stage.report(0).locked_out = Some(Generation(asked.0 - 1));
     stage.pass(1_000, &[2]);
@@ -310,7 +311,7 @@ fn an_acker_whose_host_is_silent_is_locked_out() {
     stage.report(0).locked_out = Some(asked);
     stage.reports(0);
     assert_eq!(stage.set(0).leaving, leaving(true));
-    // Another leader goes on, though it has never heard the lost one.
+    // A new leader continues the removal, although it has never heard from the lost acker.
     stage.step(Event::LeadershipLost);
     stage.step(Event::LeadershipGained);
     stage.report(0).confirmed = Some(generation(&stage));
@@ -321,7 +322,8 @@ fn an_acker_whose_host_is_silent_is_locked_out() {
     assert_eq!((&set.ackers, &set.leaving), (&[alias(1)].into(), &None));
     assert_eq!(refused(&stage), [account(2)], "it would acknowledge");
 
-    // It is back: it stops under an order of now, may connect, and acknowledges when it is level and recorded.
+    // The tablet returns. It stops under the current generation, may then connect, and acknowledges once it has caught
+    // up and is recorded as an acker.
     let asked = generation(&stage);
     stage.replication(2).io = ThreadState::Connecting;
     stage.report(2).silent = Some(Generation(asked.0 - 1));
@@ -347,9 +349,9 @@ pub fn refused(stage: &Stage) -> Vec<String> {
     }
 }
 
-/// Needed after all, it may connect and acknowledge: it counted all the time.
+/// If the acker is needed after all, it may connect and acknowledge again, since it never stopped counting.
 #[test]
-fn one_that_is_needed_is_not_kept_locked_out() {
+fn a_lock_out_ends_if_the_acker_is_needed_again() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(LOST_MS + 400, &[2]);
     assert_eq!(refused(&stage), [account(2)]);
@@ -359,7 +361,6 @@ fn one_that_is_needed_is_not_kept_locked_out() {
     assert_eq!(stage.set(0).ackers, [alias(1), alias(2)].into());
 }
 
-/// One that was told to stop and falls silent before it has is locked out.
 #[test]
 fn a_leaving_acker_that_falls_silent_is_locked_out() {
     let mut stage = losing();
@@ -375,9 +376,9 @@ fn a_leaving_acker_that_falls_silent_is_locked_out() {
     );
 }
 
-/// Locks hold where they were made: in the next epoch of the same server, and for nobody else's.
+/// Lock-outs are stored on the primary. They carry over to its next epoch, but not to another server.
 #[test]
-fn locks_stay_with_the_server_that_holds_them() {
+fn lock_outs_are_kept_only_if_the_same_server_stays_primary() {
     let old = {
         let mut stage = Stage::stable_in(format::NEWEST);
         let mut old = stage.set(0).clone();
@@ -393,9 +394,9 @@ fn locks_stay_with_the_server_that_holds_them() {
     assert_eq!(stay(1, &[2]), [].into());
 }
 
-/// With a member that does not understand it, nothing is written that would stop that one.
+/// While a coordinator does not understand acker removal, no entry is written that would stop it.
 #[test]
-fn an_older_coordinator_in_the_group_forbids_it() {
+fn ackers_are_not_removed_while_an_older_coordinator_is_in_the_group() {
     let mut stage = Stage::stable_in(format::COORDINATORS);
     stage.replication(2).io = ThreadState::Connecting;
     stage.pass(LOST_MS + 2_000, &[]);
@@ -403,7 +404,7 @@ fn an_older_coordinator_in_the_group_forbids_it() {
 }
 
 #[test]
-fn a_leader_that_stood_still_does_not_take_the_others_for_lost() {
+fn a_stalled_leader_does_not_treat_the_remaining_ackers_as_lost() {
     let mut stage = losing();
     stage.pass(LOST_MS + 400, &[]);
     stage.everybody_reports();

@@ -1,4 +1,4 @@
-//! Durability policies that change in an open epoch.
+//! Tests of changing the durability policy while the primary accepts writes.
 
 use vt_proto::topology::{Durability, Raising};
 
@@ -33,7 +33,7 @@ fn ordered_acks(stage: &Stage) -> u32 {
     }
 }
 
-/// Two acknowledgements stand behind each write.
+/// A stable set whose policy requires two acknowledgements for each write.
 fn raised() -> Stage {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
@@ -46,7 +46,7 @@ fn raised() -> Stage {
     stage
 }
 
-/// With as many acknowledgements as there are replicas, a lost host keeps the next primary from opening.
+/// If the policy needs acknowledgements from all replicas, one lost host keeps the next primary from opening.
 #[test]
 fn fewer_acknowledgements_let_a_new_primary_open() {
     let mut stage = raised();
@@ -72,7 +72,7 @@ fn fewer_acknowledgements_let_a_new_primary_open() {
 }
 
 #[test]
-fn more_acknowledgements_count_when_a_row_has_them() {
+fn a_stricter_policy_is_recorded_only_after_a_write_has_satisfied_it() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).ackers.len(), 2);
@@ -86,7 +86,7 @@ fn more_acknowledgements_count_when_a_row_has_them() {
     assert_eq!((set.durability, set.raising), (semi_sync(1), Some(ordered)));
     assert_eq!(ordered_acks(&stage), 2);
     assert!(matches!(stage.goal(0), Goal::Primary { confirm: true, .. }));
-    // What was confirmed before says nothing of it.
+    // A confirmation for an older generation is ignored.
     stage.report(0).confirmed = Some(Generation(1));
     stage.pass(1_000, &[]);
     assert_eq!(stage.set(0).durability, semi_sync(1));
@@ -98,7 +98,7 @@ fn more_acknowledgements_count_when_a_row_has_them() {
         (semi_sync(2), None)
     );
     assert_eq!(ordered_acks(&stage), 2);
-    // Fewer are recorded first and at once.
+    // A lower number of acknowledgements is recorded immediately, before the primary applies it.
     ask(&mut stage, Some(1), None).unwrap();
     assert_eq!(
         (stage.set(0).durability, ordered_acks(&stage)),
@@ -107,11 +107,11 @@ fn more_acknowledgements_count_when_a_row_has_them() {
 }
 
 #[test]
-fn a_raise_waits_for_ackers_and_is_given_up_when_no_row_has_them() {
+fn a_stricter_policy_waits_for_ackers_and_is_abandoned_if_no_write_satisfies_it() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
-    // One is silent before the primary is told.
+    // One acker goes silent before the primary gets the new policy.
     stage.pass(5_000, &[2]);
     assert_eq!(ordered_acks(&stage), 2, "both answered a moment ago");
     stage.pass(STEP_MS + 500, &[]);
@@ -127,7 +127,7 @@ fn a_raise_waits_for_ackers_and_is_given_up_when_no_row_has_them() {
 }
 
 #[test]
-fn a_failover_in_the_middle_counts_by_the_weaker_policy_and_the_raise_goes_on_after_it() {
+fn a_failover_during_a_policy_change_uses_the_weaker_policy_and_the_change_resumes() {
     let mut stage = Stage::stable_in(format::NEWEST);
     stage.pass(1_000, &[]);
     ask(&mut stage, Some(2), None).unwrap();
@@ -144,7 +144,7 @@ fn a_failover_in_the_middle_counts_by_the_weaker_policy_and_the_raise_goes_on_af
 }
 
 #[test]
-fn a_policy_that_nobody_could_keep_is_refused() {
+fn a_durability_policy_that_cannot_be_met_is_refused() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let mut refusal = |acks, cells| ask(&mut stage, acks, cells).unwrap_err();
     assert!(refusal(Some(3), None).contains("add replicas first"));
@@ -159,7 +159,7 @@ fn a_policy_that_nobody_could_keep_is_refused() {
 }
 
 #[test]
-fn ackers_that_are_not_needed_any_more_leave() {
+fn surplus_ackers_are_removed() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for index in [3, 4] {
         let fresh = fresh_report(index);

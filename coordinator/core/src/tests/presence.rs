@@ -5,13 +5,13 @@ use vt_proto::report::LostTransactions;
 use super::*;
 use crate::failover::mass_failure::MASS_FAILURE_HOLD_MS;
 
-/// Epochs of all sets, added up: it grows with every needless failover.
+/// The sum of the epochs of all sets. Every failover increases it.
 fn epochs(stage: &Stage) -> u64 {
     let sets = stage.core.state().replica_sets.values();
     sets.map(|set| set.value.epoch.0).sum()
 }
 
-/// The primary's agent falls silent for good; its ackers say how long they have not heard it either.
+/// Makes the ackers of this primary report that they have not heard from it for a minute.
 fn lose(stage: &mut Stage, primary: u32) {
     for acker in [primary + 1, primary + 2] {
         stage.replication(acker).heartbeat_age_ms = Some(60_000);
@@ -20,13 +20,13 @@ fn lose(stage: &mut Stage, primary: u32) {
 }
 
 #[test]
-fn what_a_leader_slept_through_is_nobodys_silence() {
-    // How long the leader stood still, and how many reports of each tablet had come in time to wait for it.
+fn a_stall_of_the_leader_does_not_count_as_silence_of_tablets() {
+    // The length of the leader's stall, and the number of reports of each tablet that queued up meanwhile.
     for (stall_ms, queued) in [(400, 0), (1_500, 0), (1_500, 3), (20_000, 0), (600_000, 50)] {
         let mut stage = Stage::stable(5);
         stage.pass(1_000, &[]);
         let before = epochs(&stage);
-        // Everything but the primary's host looks as if it were gone.
+        // The ackers report the primary as lost; only its own agent shows that it is alive.
         lose(&mut stage, 0);
         stage.now.monotonic_ms += stall_ms;
         for _ in 0..queued {
@@ -44,7 +44,7 @@ fn what_a_leader_slept_through_is_nobodys_silence() {
             before,
             "{stall_ms} ms, {queued} reports waited"
         );
-        // A silence that it did not sleep through counts in full.
+        // Silence while the leader is running counts in full.
         stage.pass(200 + 2 * TICK_MS, &[0]);
         assert_eq!(stage.set(0).epoch, Epoch(2), "{stall_ms} ms");
         assert_eq!(epochs(&stage), before + 1);
@@ -52,8 +52,8 @@ fn what_a_leader_slept_through_is_nobodys_silence() {
 }
 
 #[test]
-fn a_leader_who_stands_still_now_and_then_concludes_what_it_hears() {
-    // How many of five sets lose their primary's host, and after how long at most the last of them has another one.
+fn a_leader_that_stalls_repeatedly_still_detects_dead_primaries() {
+    // How many of five sets lose their primary's host, and the time within which all of them must fail over.
     for (lost, within_ms) in [(1, 5_000), (3, 3 * MASS_FAILURE_HOLD_MS)] {
         let mut stage = Stage::stable(5);
         stage.pass(1_000, &[]);
@@ -72,8 +72,8 @@ fn a_leader_who_stands_still_now_and_then_concludes_what_it_hears() {
 }
 
 #[test]
-fn a_new_leader_grants_everybody_a_whole_period() {
-    // When, after it begins, the primary's agent is heard first; None: never.
+fn a_new_leader_gives_every_tablet_a_full_silence_timeout() {
+    // The time from the election to the first report of the primary's agent. None: it never reports.
     for (first_ms, fails) in [(Some(200), false), (Some(800), false), (None, true)] {
         let mut stage = Stage::stable(5);
         stage.pass(1_000, &[]);
@@ -82,7 +82,7 @@ fn a_new_leader_grants_everybody_a_whole_period() {
             core: Core::new(stage.core.state().clone()),
             ..stage
         };
-        // It knew nothing of anybody for as long as it followed.
+        // As a follower, this coordinator received no reports.
         stage.now.monotonic_ms += 3_600_000;
         stage.step(Event::LeadershipGained);
         let before = epochs(&stage);
@@ -99,7 +99,7 @@ fn a_new_leader_grants_everybody_a_whole_period() {
 }
 
 #[test]
-fn the_wall_clock_may_jump_as_it_likes() {
+fn wall_clock_jumps_do_not_affect_failure_detection() {
     for jumps in [[1_u64, 86_400_000_000, 0], [u64::MAX, 0, u64::MAX]] {
         let mut stage = Stage::stable(5);
         let before = epochs(&stage);
@@ -116,7 +116,7 @@ fn the_wall_clock_may_jump_as_it_likes() {
 }
 
 #[test]
-fn a_death_is_found_in_time_among_many_sets() {
+fn a_dead_primary_is_detected_in_time_among_many_sets() {
     let sets = 400;
     let mut stage = Stage::stable(sets);
     for (turn, set) in [0, 1, 199, 398, 399].into_iter().enumerate() {
@@ -125,13 +125,13 @@ fn a_death_is_found_in_time_among_many_sets() {
         stage.pass(SILENCE_MS + 200 + TICK_MS, &[primary]);
         assert_eq!(stage.set(set).epoch, Epoch(2), "set {set}");
         assert_eq!(epochs(&stage), u64::from(sets) + turn as u64 + 1);
-        // It is heard again: it has nothing to do with the next case.
+        // The old primary reports again, so that it does not affect the next case.
         stage.reports(primary);
     }
 }
 
 #[test]
-fn many_silences_at_once_are_taken_for_ours_and_all_are_judged_later() {
+fn failovers_are_delayed_when_many_primaries_go_silent_at_once() {
     let sets = 40;
     let mut stage = Stage::stable(sets);
     stage.pass(500, &[]);
@@ -147,7 +147,7 @@ fn many_silences_at_once_are_taken_for_ours_and_all_are_judged_later() {
 }
 
 #[test]
-fn what_is_kept_of_lost_transactions_is_told_once() {
+fn saved_lost_transactions_are_audited_once() {
     let mut stage = Stage::stable(1);
     let lost = |epoch: u64| LostTransactions {
         epoch: Epoch(epoch),
@@ -187,9 +187,9 @@ fn what_is_kept_of_lost_transactions_is_told_once() {
     assert_eq!(told(&stage), 3, "each on each host");
 }
 
-/// A host that was given somebody else's alias finds a new leader first.
+/// A host that is configured with another host's alias reaches a new leader first.
 #[test]
-fn an_alias_is_not_taken_before_its_holder_could_be_heard() {
+fn an_alias_is_not_reassigned_before_its_owner_has_had_time_to_report() {
     for (promised, is_taken) in [(Epoch(0), false), (Epoch(1), true)] {
         let mut stage = Stage::stable(1);
         stage.step(Event::LeadershipGained);

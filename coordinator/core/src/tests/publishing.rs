@@ -22,7 +22,7 @@ fn lead_anew(stage: &mut Stage) {
     stage.step(Event::LeadershipGained);
 }
 
-/// The content alone: lags only as steps.
+/// The snapshot without its version and with lags rounded to steps, for comparison.
 fn content(snapshot: &RoutingSnapshot) -> RoutingSnapshot {
     let mut content = snapshot.clone();
     content.version = Default::default();
@@ -35,7 +35,7 @@ fn content(snapshot: &RoutingSnapshot) -> RoutingSnapshot {
 }
 
 #[test]
-fn routers_hear_of_a_death_at_once_and_of_lag_now_and_then() {
+fn a_dead_primary_is_published_at_once_and_lag_only_periodically() {
     let mut stage = Stage::stable(1);
     stage.pass(LAG_PAUSE_MS, &[]);
     let before = published(&mut stage);
@@ -78,15 +78,15 @@ fn routers_hear_of_a_death_at_once_and_of_lag_now_and_then() {
     assert!(newest.version > last.version);
 }
 
-/// Longer than what differs in lag alone may wait.
+/// Longer than an update that changes only lag may be delayed.
 const LAG_PAUSE_MS: u64 = 2 * routing::LAG_INTERVAL_MS;
 
 #[test]
-fn a_new_leader_says_first_what_the_one_before_said_of_tablets_it_could_not_hear() {
+fn a_new_leader_keeps_the_previous_routing_for_tablets_that_have_not_reported_yet() {
     let mut stage = Stage::stable(2);
     stage.pass(LAG_PAUSE_MS, &[]);
     let said = published(&mut stage).last().unwrap().snapshot.clone();
-    // Another member, which has relayed that.
+    // Another coordinator, which has relayed that snapshot.
     let mut other = Stage {
         core: Core::new(stage.core.state().clone()),
         reports: stage.reports.clone(),
@@ -102,7 +102,7 @@ fn a_new_leader_says_first_what_the_one_before_said_of_tablets_it_could_not_hear
     assert!(news[0].snapshot.version > said.version);
     assert!(news[0].delta.as_ref().unwrap().is_empty());
     assert_eq!(content(&news[0].snapshot), content(&said));
-    // Tablet 5 is never heard; after a whole period, and no sooner, that is said.
+    // Tablet 5 never reports. Routers are told only after the full timeout.
     other.pass(health::ARRIVAL_MS, &[5]);
     assert_eq!(published(&mut other), []);
     other.pass(2 * TICK_MS, &[5]);
@@ -118,9 +118,9 @@ fn a_new_leader_says_first_what_the_one_before_said_of_tablets_it_could_not_hear
     assert_eq!((fit(0), fit(1)), (2, 1));
 }
 
-/// The first leader after all coordinators were down has no snapshot of the one before.
+/// The first leader after all coordinators were down has no routing snapshot from its predecessor.
 #[test]
-fn users_lose_their_own_accounts_only_by_the_report_of_an_old_agent() {
+fn per_user_accounts_are_disabled_only_when_an_old_agent_reports() {
     let before = Stage::stable(1);
     let mut stage = Stage {
         core: Core::new(before.core.state().clone()),
@@ -145,7 +145,7 @@ fn users_lose_their_own_accounts_only_by_the_report_of_an_old_agent() {
 }
 
 #[test]
-fn nothing_is_published_before_the_first_entry_of_the_own_term() {
+fn a_leader_publishes_nothing_before_the_first_log_entry_of_its_term() {
     let mut stage = Stage::stable(1);
     let numbered = published(&mut stage).last().unwrap().snapshot.version;
     let mut core = Core::new(stage.core.state().clone());
@@ -173,7 +173,7 @@ fn nothing_is_published_before_the_first_entry_of_the_own_term() {
     assert!(first.unwrap() > numbered);
 }
 
-/// Whether routers are told last that the replicas 1 and 2 are fit.
+/// Whether the newest routing update marks replicas 1 and 2 as healthy.
 fn fit(stage: &mut Stage) -> Vec<bool> {
     let updates = published(stage);
     let replicas = &updates.last().unwrap().snapshot.replica_sets[0].replicas;
@@ -181,10 +181,10 @@ fn fit(stage: &mut Stage) -> Vec<bool> {
 }
 
 #[test]
-fn who_speaks_again_after_an_own_stall_is_fit() {
+fn a_replica_that_reports_again_after_a_leader_stall_is_healthy() {
     let mut stage = Stage::stable(1);
     stage.pass(750, &[1]);
-    // The stall is found with the next tick; what is published before is made at the end of tablet 1's time.
+    // The stall is detected at the next tick. The update before that is built when tablet 1's report has expired.
     stage.now.monotonic_ms += health::OWN_STALL_MS - 20;
     stage.replication(2).sql = ThreadState::Off;
     stage.reports(2);
@@ -193,7 +193,7 @@ fn who_speaks_again_after_an_own_stall_is_fit() {
 }
 
 #[test]
-fn who_was_silent_before_an_own_stall_is_not_fit_after_it() {
+fn a_replica_that_was_silent_before_a_leader_stall_stays_unhealthy() {
     let mut stage = Stage::stable(1);
     stage.pass(2 * health::ANSWER_AGE_MS, &[1]);
     assert_eq!(fit(&mut stage), [false, true]);
@@ -204,7 +204,7 @@ fn who_was_silent_before_an_own_stall_is_not_fit_after_it() {
     assert_eq!(fit(&mut stage), [false, false]);
 }
 
-/// Anything that may change what routers should know.
+/// Causes one of the events that can change routing, chosen by `what`.
 fn disturb(stage: &mut Stage, what: u8, index: u32, number: u64) {
     match what {
         0 | 1 => {
@@ -258,7 +258,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn changes_taken_one_after_the_other_come_to_the_whole(
+    fn applying_routing_deltas_in_order_gives_the_full_snapshot(
         steps in proptest::collection::vec((0_u8..10, 0_u32..9, 0_u64..64), 1..40)
     ) {
         let mut stage = Stage::stable(3);

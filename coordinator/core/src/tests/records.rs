@@ -4,9 +4,9 @@ use super::*;
 use crate::intent;
 
 #[test]
-fn two_tablets_have_no_server_id_in_common() {
+fn a_tablet_whose_server_id_collides_with_another_is_refused() {
     let mut stage = Stage::stable(1);
-    // Their checksums are equal.
+    // These two aliases have the same checksum.
     for (alias, is_refused) in [("lyon-1045693422", false), ("lyon-445900758", true)] {
         let mut report = fresh_report(1);
         report.tablet.alias = alias.parse().unwrap();
@@ -44,7 +44,7 @@ fn an_alias_belongs_to_one_host_and_one_replica_set() {
         stage.core.state().tablets[&alias(1)].value.mysql,
         endpoint(1)
     );
-    // The host that held it is gone for good.
+    // The host that had the alias is permanently lost.
     stage.pass(3_200, &[1]);
     let report = Box::new(elsewhere);
     stage.step(Event::Reported { report });
@@ -66,7 +66,7 @@ fn an_alias_belongs_to_one_host_and_one_replica_set() {
 }
 
 #[test]
-fn a_switchover_hands_over_or_is_taken_back() {
+fn a_switchover_completes_or_is_rolled_back() {
     let mut stage = Stage::stable(1);
     let ask = |stage: &Stage, id: &str| {
         intent::switchover(
@@ -106,9 +106,9 @@ fn a_switchover_hands_over_or_is_taken_back() {
     assert_eq!(set.ackers, [alias(1)].into());
 }
 
-/// The last transaction may take as long as the schema change that it is.
+/// The last transaction may be a schema change, which takes as long on the candidate as on the primary.
 #[test]
-fn a_candidate_applies_what_the_primary_had_to_wait_for_before_it_takes_over() {
+fn after_a_slow_demotion_or_with_lag_the_candidate_applies_everything_before_promotion() {
     for (held_ms, lag_ms, at_once) in [(0, None, true), (0, Some(300), false), (300, None, false)] {
         let mut stage = Stage::stable(1);
         let command = ask_for(&stage, 2);
@@ -131,9 +131,9 @@ fn a_candidate_applies_what_the_primary_had_to_wait_for_before_it_takes_over() {
     }
 }
 
-/// A tablet that never acknowledges may be away for ever; the primary of its last report comes back.
+/// An rdonly tablet never acknowledges, so it may stay down, even if the primary it last reported is promoted again.
 #[test]
-fn a_read_only_tablet_that_is_away_has_no_part_in_a_switchover() {
+fn an_unreachable_rdonly_tablet_does_not_affect_a_switchover() {
     let mut stage = Stage::stable(1);
     let mut report = fresh_report(3);
     report.tablet.kind = TabletKind::Rdonly;
@@ -159,7 +159,7 @@ fn a_read_only_tablet_that_is_away_has_no_part_in_a_switchover() {
     }
 }
 
-/// Data that come from many servers have long GTID sets, in every epoch and from every tablet.
+/// Data that comes from many servers has long GTID sets, in every epoch and every tablet's report.
 #[test]
 fn decisions_fit_into_the_log_however_long_gtid_sets_are() {
     for (servers, fits) in [(1, true), (40, true), (600, true), (2_000, false)] {
@@ -199,8 +199,8 @@ fn decisions_fit_into_the_log_however_long_gtid_sets_are() {
 }
 
 #[test]
-fn writes_are_slowed_until_the_candidate_is_near_and_then_held() {
-    // What it has to apply, for how long, and whether writes are held then.
+fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds_them() {
+    // The candidate's executed GTID set, the elapsed time, and whether writes are held by then.
     let table: &[(&str, u64, bool)] = &[
         ("A:1-50", 0, true),
         ("A:1-46", 0, true),
@@ -244,7 +244,7 @@ fn writes_are_slowed_until_the_candidate_is_near_and_then_held() {
         let said = stage.kinds().contains(&"switchover.hold".to_owned());
         assert_eq!(said, *held, "{case}");
     }
-    // As soon as it has done beforehand what it can.
+    // Writes are held as soon as the candidate reports that it is prepared.
     let mut stage = Stage::stable(1);
     stage.report(1).prepared = None;
     stage.reports(1);
@@ -260,7 +260,7 @@ fn writes_are_slowed_until_the_candidate_is_near_and_then_held() {
     stage.report(1).prepared = Some(asked);
     stage.reports(1);
     assert!(holds(&stage));
-    // As soon as it has caught up.
+    // Writes are held as soon as the candidate has caught up.
     let mut stage = Stage::stable(1);
     stage.position(1, "A:1-10", "A:1-50");
     stage.reports(1);
@@ -308,7 +308,7 @@ fn a_demotion_of_an_earlier_switchover_does_not_count() {
 }
 
 #[test]
-fn generations_grow_whatever_is_deleted_and_schema_changes_finish() {
+fn generations_increase_even_after_deletions_and_schema_changes_finish() {
     let mut stage = Stage::stable(1);
     let keyspace: vt_proto::ids::KeyspaceName = "commerce".parse().unwrap();
     let generation = |stage: &Stage| stage.core.desired(&alias(0)).unwrap().generation;
@@ -354,7 +354,7 @@ fn generations_grow_whatever_is_deleted_and_schema_changes_finish() {
     assert!(stage.core.state().schema_changes.is_empty());
 }
 
-/// Leadership moves while writes are held, and the candidate finds the new leader last.
+/// The leader changes while writes are held, and the candidate is the last to report to the new leader.
 #[test]
 fn a_switchover_goes_on_under_a_new_leader() {
     let mut stage = Stage::stable(1);

@@ -13,7 +13,7 @@ use crate::{
     log::command::{Command, RecordValue},
 };
 
-/// Long after everything that happens here.
+/// A wall-clock time long after all events in these tests.
 const LATER_MS: u64 = 1_800_000_000_000;
 
 fn me() -> Coordinator {
@@ -27,7 +27,7 @@ fn me() -> Coordinator {
 }
 
 impl Stage {
-    /// The coordinators are lost and begin again from `copy`; the tablets are as they are.
+    /// Simulates losing the coordinators and restoring them from `copy`. The tablets are unchanged.
     fn begin_again(&mut self, copy: State) {
         let state = restored(copy, me(), "in a test", LATER_MS).unwrap();
         self.index = state.applied;
@@ -40,7 +40,7 @@ impl Stage {
         self.set(0).epoch
     }
 
-    /// The tablets do what they are told, until the set is stable again; whoever is `gone` does nothing.
+    /// Lets the tablets follow their desired states until the set is stable again. Those in `gone` do nothing.
     fn heal(&mut self, gone: &[u32]) {
         for _ in 0..20 {
             self.pass(400, gone);
@@ -80,7 +80,8 @@ impl Stage {
     }
 }
 
-/// Tablet 0 was primary of epoch 1 when the copy was made; since then epochs went up to `promised` and 2 is primary.
+/// A cluster and an old backup of its topology. In the backup, tablet 0 is primary of epoch 1; now the epoch is
+/// `promised` and tablet 2 is primary.
 fn moved_on(promised: u64) -> (Stage, State) {
     let mut stage = Stage::stable_in(format::NEWEST);
     let copy = stage.core.state().clone();
@@ -100,7 +101,7 @@ fn moved_on(promised: u64) -> (Stage, State) {
 }
 
 #[test]
-fn everything_that_only_grows_goes_on_above() {
+fn a_restored_topology_continues_with_much_higher_indexes_and_revisions() {
     let stage = Stage::stable(1);
     let copy = stage.core.state().clone();
     let first = restored(copy.clone(), me(), "", LATER_MS).unwrap();
@@ -114,10 +115,10 @@ fn everything_that_only_grows_goes_on_above() {
     assert!(
         first.next_event > copy.next_event && first.next_schema_change > copy.next_schema_change
     );
-    // The same copy once more, a second later: above the first group however much it wrote.
+    // Restoring the same backup a second later gives an index above anything that the first group could reach.
     let again = restored(copy, me(), "", LATER_MS + 1_000).unwrap();
     assert!(again.applied >= first.applied + 1_000_000);
-    // And a copy of the group that was restored.
+    // Restoring a backup of the restored group raises the index again.
     let later = restored(first.clone(), me(), "", LATER_MS).unwrap();
     assert!(later.applied > first.applied);
     let error = restored(first, me(), "", 5).unwrap_err();
@@ -125,7 +126,7 @@ fn everything_that_only_grows_goes_on_above() {
 }
 
 #[test]
-fn only_the_one_that_begins_is_in_the_group() {
+fn a_restored_group_contains_only_the_restoring_coordinator() {
     let mut copy = Stage::stable(1).core.state().clone();
     for id in 1..=3 {
         let old = Coordinator {
@@ -143,7 +144,7 @@ fn only_the_one_that_begins_is_in_the_group() {
 }
 
 #[test]
-fn nobody_gets_orders_before_the_epoch_is_above_every_promise() {
+fn no_desired_state_is_sent_until_the_epoch_exceeds_every_promise() {
     let (mut stage, copy) = moved_on(7);
     stage.begin_again(copy);
     stage.everybody_reports();
@@ -162,8 +163,8 @@ fn nobody_gets_orders_before_the_epoch_is_above_every_promise() {
 }
 
 #[test]
-fn what_was_acknowledged_after_the_copy_is_kept() {
-    // With and without failovers since the copy, with everybody there and with one tablet lost.
+fn writes_acknowledged_after_the_topology_backup_are_kept() {
+    // With and without failovers since the backup; with all tablets and with one lost.
     for promised in [1, 2, 7] {
         for gone in [&[][..], &[0], &[1]] {
             let (mut stage, copy) = moved_on(promised);
@@ -171,7 +172,7 @@ fn what_was_acknowledged_after_the_copy_is_kept() {
             stage.heal(gone);
             let set = stage.set(0);
             assert!(set.epoch > Epoch(promised), "{promised} {gone:?}");
-            // The primary and tablet 1 have 4, so it was acknowledged; 5 is on the primary alone.
+            // C:4 is on the primary and on tablet 1, so it was acknowledged. C:5 is only on the primary.
             let acknowledged = gtids("A:1-9,C:1-4");
             assert!(
                 set.start_gtid.contains(&acknowledged),
@@ -183,7 +184,7 @@ fn what_was_acknowledged_after_the_copy_is_kept() {
 }
 
 #[test]
-fn too_few_answers_wait_for_more() {
+fn a_restored_set_is_blocked_until_enough_tablets_report() {
     let (mut stage, copy) = moved_on(7);
     stage.begin_again(copy);
     stage.pass(10_000, &[1, 2]);
@@ -195,14 +196,14 @@ fn too_few_answers_wait_for_more() {
     );
 }
 
-/// It was made after the copy, and its primary goes on.
+/// The replica set was created after the topology backup.
 #[test]
-fn a_set_that_the_copy_does_not_know_keeps_its_primary() {
+fn a_set_missing_from_the_topology_backup_keeps_its_primary() {
     let (mut stage, mut copy) = moved_on(7);
     copy.replica_sets.clear();
     copy.tablets.clear();
     stage.begin_again(copy);
-    // What it has said last is older than what the others have received.
+    // The primary's last report is older than the transactions that the replicas have received.
     stage.position(2, "A:1-9,C:1-3", "A:1-9,C:1-3");
     stage.pass(1_000, &[2]);
     assert_eq!(stage.set(0).phase, Phase::Forming);
@@ -212,7 +213,7 @@ fn a_set_that_the_copy_does_not_know_keeps_its_primary() {
 }
 
 #[test]
-fn retired_tablets_can_be_given_up() {
+fn after_a_restore_a_lost_tablet_is_deleted_only_with_accept_loss() {
     let (mut stage, copy) = moved_on(7);
     stage.begin_again(copy);
     stage.pass(1_200, &[1, 2]);
@@ -226,7 +227,7 @@ fn retired_tablets_can_be_given_up() {
             stage.submit(command).unwrap();
         });
     }
-    // What tablet 1 and another have acknowledged is with that other one too.
+    // A write that tablet 1 and another tablet acknowledged is still on that other tablet.
     stage.pass(SETTLE_MS + 400, &[1, 2]);
     assert_eq!(stage.epoch(), Epoch(1));
     stage.reports.remove(&1);
@@ -235,9 +236,9 @@ fn retired_tablets_can_be_given_up() {
     assert_eq!(stage.set(0).given_up, 0);
 }
 
-/// The copy names tablet 0 as primary, and its host is gone with that of tablet 1. Once before the epoch is raised and once after that.
+/// The backup names tablet 0 as primary, but tablets 0 and 1 are lost. Tested before and after the epoch is raised.
 #[test]
-fn the_recorded_primary_can_be_given_up() {
+fn after_a_restore_the_recorded_primary_can_be_deleted() {
     for is_raised in [false, true] {
         let (mut stage, copy) = moved_on(7);
         stage.begin_again(copy);
@@ -254,7 +255,7 @@ fn the_recorded_primary_can_be_given_up() {
             stage.submit(command.unwrap()).unwrap();
             stage.reports.remove(&gone);
         }
-        // Another takes their place, and what the last one has goes on.
+        // A new tablet replaces them, and the set continues with the data of the remaining tablet.
         let mut fresh = fresh_report(3);
         fresh.tablet.replica_set = set_name(0);
         stage.reports.insert(3, fresh);
@@ -265,9 +266,9 @@ fn the_recorded_primary_can_be_given_up() {
     }
 }
 
-/// It never acknowledged, so that nobody else is asked in its place.
+/// An rdonly tablet never acknowledged, so deleting it does not change how many tablets must answer.
 #[test]
-fn a_read_only_tablet_is_given_up_without_consequence() {
+fn deleting_an_rdonly_tablet_after_a_restore_counts_as_no_loss() {
     let (mut stage, mut copy) = moved_on(7);
     let mut tablet = fresh_report(3).tablet;
     tablet.replica_set = set_name(0);
@@ -281,9 +282,9 @@ fn a_read_only_tablet_is_given_up_without_consequence() {
     stage.heal(&[1]);
 }
 
-/// The copy knows of no epoch after it, so that nobody can say who followed whom since.
+/// The backup lacks later epochs, so its history cannot tell which tablet replicated from which since.
 #[test]
-fn the_history_begins_anew() {
+fn a_restore_clears_the_history_of_epochs() {
     let mut copy = Stage::stable(1).core.state().clone();
     let set = copy.replica_sets.get_mut(&set_name(0)).unwrap();
     set.value.history = vec![vt_proto::topology::FinishedEpoch {
@@ -296,7 +297,7 @@ fn the_history_begins_anew() {
 }
 
 #[test]
-fn a_promise_that_is_heard_late_raises_the_epoch_again() {
+fn a_higher_promise_that_is_reported_late_raises_the_epoch_again() {
     let (mut stage, copy) = moved_on(1);
     stage.begin_again(copy);
     stage.report(1).promised = Epoch(9);
@@ -310,7 +311,7 @@ fn a_promise_that_is_heard_late_raises_the_epoch_again() {
 }
 
 #[test]
-fn what_a_survivor_stored_is_replayed_to_the_end() {
+fn the_log_of_a_surviving_coordinator_is_replayed_to_the_end() {
     let state = State::first("test".to_owned(), 1, vec![me()]);
     let mut stored = Stored::bootstrap(vec![1], 1, crate::log::codec::encode_state(&state));
     let put = |id: u64| Coordinator {

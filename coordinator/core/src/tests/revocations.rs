@@ -11,7 +11,8 @@ fn id(number: u64) -> RevokedId {
     format!("{number:032x}").parse().unwrap()
 }
 
-/// The certificate of each of the three coordinators has its number. Those in `down` cannot be reached.
+/// A revocation request. The certificate id of each of the three coordinators is its number. Those in `down` are
+/// unreachable.
 fn request(target: u64, down: &[u64], force: bool) -> Request {
     let member = |number| Member {
         id: number,
@@ -44,7 +45,7 @@ impl Stage {
 }
 
 #[test]
-fn nobody_is_locked_out_by_mistake() {
+fn a_revocation_that_locks_out_the_caller_or_a_majority_is_refused() {
     let mut stage = Stage::stable_in(format::NEWEST);
     for (target, down, force, refusal) in [
         (CALLER, &[][..], true, "that you are using"),
@@ -72,7 +73,7 @@ fn nobody_is_locked_out_by_mistake() {
 }
 
 #[test]
-fn routers_learn_of_certificates_and_expired_links_are_dropped() {
+fn routers_get_revoked_certificates_and_expired_link_revocations_are_dropped() {
     let mut stage = Stage::stable_in(format::NEWEST);
     let mut link = request(8, &[], false);
     link.revocation.link_ends_unix_ms = Some(stage.now.unix_ms + 10);

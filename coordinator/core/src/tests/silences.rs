@@ -4,9 +4,9 @@ use super::{decisions::said, records::ask_for, *};
 use crate::failover::switchover::SWITCHOVER_MS;
 
 #[test]
-fn silence_needs_two_witnesses() {
+fn a_silent_primary_is_dead_only_if_most_ackers_have_also_lost_it() {
     let mut stage = Stage::stable(1);
-    // Only its agent is gone: its ackers hear it.
+    // Only the primary's agent is down: the ackers still receive heartbeats.
     stage.pass(5_000, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
     assert!(
@@ -46,16 +46,16 @@ fn silence_needs_two_witnesses() {
     );
 }
 
-/// On a link that flaps, the agent and the replication get through by turns.
+/// On a flapping link, the agent's reports and replication get through alternately.
 #[test]
-fn ackers_that_lost_the_primary_a_moment_before_its_silence_are_witnesses() {
+fn ackers_that_lost_the_primary_just_before_its_agent_went_silent_confirm_its_death() {
     use ThreadState::{Connecting, Off, On};
     let late = (On, Some(1_500));
     for ((io, age_ms), heard_again_ms, other_source, is_dead) in [
         (late, 1_000, false, true),
         ((Connecting, None), 1_000, false, true),
         (late, 3_000, false, false),
-        // It was told to stop, or spoke of another primary.
+        // Not counted: an acker that was told to stop, or that reported about another primary.
         ((Off, None), 1_000, false, false),
         (late, 1_000, true, false),
     ] {
@@ -84,10 +84,10 @@ fn ackers_that_lost_the_primary_a_moment_before_its_silence_are_witnesses() {
     }
 }
 
-/// An agent that is killed right after its tablet became primary is silent while its ackers have just connected.
-/// It may have closed, and would not hear that it is to open again.
+/// An agent that is killed right after its promotion is silent while its ackers have only just connected. A primary
+/// that goes silent in a switchover may be read-only, and would not get the order to open again.
 #[test]
-fn a_primary_that_falls_silent_while_it_hands_over_is_succeeded() {
+fn a_primary_that_goes_silent_during_a_switchover_is_failed_over() {
     for (silent, epoch) in [(&[0][..], Epoch(2)), (&[0, 2], Epoch(1))] {
         let mut stage = Stage::stable(1);
         stage.pass(1_000, &[]);
@@ -100,7 +100,7 @@ fn a_primary_that_falls_silent_while_it_hands_over_is_succeeded() {
         stage.pass(SWITCHOVER_MS + 400, silent);
         let set = stage.set(0);
         assert_eq!(set.epoch, epoch, "{silent:?}");
-        // Where nobody may succeed it, writes are not held any longer.
+        // If no failover is possible, the switchover is rolled back and writes are no longer held.
         let is_taken_back = set.phase == Phase::Stable;
         assert_eq!(is_taken_back, epoch == Epoch(1), "{:?}", set.phase);
         if is_taken_back {
@@ -111,9 +111,9 @@ fn a_primary_that_falls_silent_while_it_hands_over_is_succeeded() {
 }
 
 #[test]
-fn ackers_that_have_yet_to_connect_have_lost_nobody() {
+fn ackers_that_have_not_connected_yet_do_not_confirm_the_primarys_death() {
     use ThreadState::{Connecting, On};
-    // What is new to them: their primary, or their own mysqld.
+    // Either the ackers have a new replication source, or their own mysqld has restarted.
     for new_source in [true, false] {
         let mut stage = Stage::stable(1);
         stage.pass(400, &[]);
@@ -138,7 +138,7 @@ fn ackers_that_have_yet_to_connect_have_lost_nobody() {
 }
 
 #[test]
-fn ackers_alone_prove_nothing_and_a_hung_mysqld_takes_longer() {
+fn late_heartbeats_alone_cause_no_failover_and_a_hung_mysqld_only_after_a_delay() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.replication(acker).heartbeat_age_ms = Some(1_500);
@@ -153,7 +153,7 @@ fn ackers_alone_prove_nothing_and_a_hung_mysqld_takes_longer() {
 }
 
 #[test]
-fn own_stalls_and_new_leadership_grant_everybody_a_full_period() {
+fn a_leader_stall_or_election_restarts_the_silence_timeout() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.replication(acker).heartbeat_age_ms = Some(1_500);
@@ -177,14 +177,14 @@ fn own_stalls_and_new_leadership_grant_everybody_a_full_period() {
 }
 
 #[test]
-fn many_silences_at_once_are_taken_for_our_own_for_a_while() {
+fn many_simultaneous_silences_are_blamed_on_the_leader_for_a_while() {
     let mut stage = Stage::stable(4);
     for index in [1, 2, 4, 5] {
         stage.replication(index).heartbeat_age_ms = Some(1_500);
     }
     stage.pass(5_000, &[0, 3]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // What a guard saw is believed at once.
+    // An exit of mysqld that its guard observed starts a failover at once.
     stage.exit(6);
     stage.reports(6);
     assert!(matches!(stage.set(2).phase, Phase::Revoking { .. }));
@@ -193,16 +193,16 @@ fn many_silences_at_once_are_taken_for_our_own_for_a_while() {
     assert!(matches!(stage.set(1).phase, Phase::Revoking { .. }));
 }
 
-/// Where many replica sets begin at once, an acker's newest report may be from before it was told whom to follow.
+/// When many replica sets start at once, an acker's newest report may predate its order to replicate.
 #[test]
-fn an_acker_that_has_not_turned_to_its_primary_yet_has_not_lost_it() {
+fn an_acker_that_does_not_replicate_yet_does_not_count_as_having_lost_the_primary() {
     let mut stage = Stage::stable(1);
     for acker in [1, 2] {
         stage.report(acker).replication = None;
     }
     stage.pass(5_000, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // Nobody can tell for ever.
+    // The grace period is limited.
     stage.pass(6_000, &[0]);
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
 }

@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// What a member of an older format wrote, and what it said of its state.
+/// A command that a member of an older format wrote, and its encoded state.
 struct Written {
     format: u32,
     command: &'static str,
@@ -77,9 +77,9 @@ fn cell(name: &str) -> RecordValue {
 }
 
 #[test]
-fn what_older_formats_wrote_is_read_and_written_again_bit_by_bit() {
+fn data_of_older_formats_is_decoded_and_encoded_to_the_same_bytes() {
     let of_each_kind = 8;
-    // Changes of the command; next coordinator, records, events and requests of the state.
+    // Expected: the command's change count, and the state's next coordinator id and record, event and request counts.
     let cases = [
         (FIRST, of_each_kind, (1, [7, 1, 3])),
         (SECOND, 3, (4, [11, 2, 7])),
@@ -104,9 +104,9 @@ fn what_older_formats_wrote_is_read_and_written_again_bit_by_bit() {
     }
 }
 
-/// A new member leads, an old one follows: the same bytes go to both until the old one is gone.
+/// A new member leads and an old one follows. Both get the same bytes until the old one is upgraded.
 #[test]
-fn a_mixed_group_holds_one_state_until_the_last_member_is_upgraded() {
+fn old_and_new_members_have_identical_state_until_the_last_is_upgraded() {
     for older in [FIRST, SECOND] {
         let mut new = decode_state(&unhex(older.state)).unwrap();
         let mut old = new.clone();
@@ -114,7 +114,7 @@ fn a_mixed_group_holds_one_state_until_the_last_member_is_upgraded() {
         for number in 0..20 {
             index += 1;
             let name = format!("cell{}", number / 2);
-            // The second of the same name is refused when it is applied, and a refusal from the state is not written.
+            // Every second cell has a duplicate name and is refused when applied. These formats do not log refusals.
             let id = format!("{number}");
             assert_eq!(refused(&new, &id, &Refusal::invalid("no")), None);
             let bytes = encode_command(&command(&id, vec![put(cell(&name))]));
@@ -132,9 +132,9 @@ fn a_mixed_group_holds_one_state_until_the_last_member_is_upgraded() {
     }
 }
 
-/// What was refused from the state stands in the log, in snapshots and for every later attempt, once all understand that.
+/// Once all members understand it, a refusal is stored in the log and in snapshots, and returned for every retry.
 #[test]
-fn a_refusal_is_written_when_the_last_member_is_upgraded() {
+fn refusals_are_logged_only_once_the_last_member_is_upgraded() {
     const ID: &str = "refused";
     let mut state = decode_state(&unhex(SECOND.state)).unwrap();
     let missing = Refusal::Missing {
@@ -176,7 +176,7 @@ fn a_refusal_is_written_when_the_last_member_is_upgraded() {
 }
 
 #[test]
-fn an_old_member_refuses_what_it_cannot_understand() {
+fn an_old_member_refuses_a_command_of_a_newer_format() {
     let joins = command("join", vec![put(member(1, format::COORDINATORS))]);
     let error = command_from(&encode_command(&joins), format::FIRST).unwrap_err();
     assert!(
@@ -200,7 +200,7 @@ fn an_old_member_refuses_what_it_cannot_understand() {
 }
 
 #[test]
-fn the_format_grows_with_the_slowest_member_and_never_shrinks() {
+fn the_log_format_follows_the_oldest_member_and_never_decreases() {
     let mut state = State::new("test".to_owned());
     let all = [(1, 2), (2, 2), (3, 1)];
     let all = all.map(|(id, formats)| put(member(id, formats)));
@@ -228,9 +228,9 @@ fn the_format_grows_with_the_slowest_member_and_never_shrinks() {
     assert_eq!(step(4, unknown), 2);
 }
 
-/// What a format adds has no effect below it: else the states of old and new members would part.
+/// A format's new rules must not apply in older formats, or the states of old and new members would diverge.
 #[test]
-fn rules_and_bounds_of_a_format_begin_with_it() {
+fn the_rules_and_limits_of_a_format_do_not_apply_in_older_formats() {
     let in_cell = RecordValue::Tablet(Tablet {
         alias: "zone1-100".parse().unwrap(),
         kind: TabletKind::Replica,
@@ -270,9 +270,9 @@ fn rules_and_bounds_of_a_format_begin_with_it() {
     }
 }
 
-/// An acker that leaves is said in the format that has it, and to nobody who would not understand.
+/// The removal of an acker is encoded in the format that introduced it, and never sent to an older member.
 #[test]
-fn an_acker_that_leaves_needs_the_third_format() {
+fn removing_an_acker_needs_log_format_three() {
     let mut set = forming_set("main".parse().unwrap());
     let acker: TabletAlias = "zone1-101".parse().unwrap();
     set.phase = Phase::Stable;

@@ -1,4 +1,4 @@
-//! What a router may ask for on behalf of which SQL user.
+//! Tests of which requests a router may make on behalf of which SQL user.
 
 use vt_proto::{
     user::{PasswordHashes, User},

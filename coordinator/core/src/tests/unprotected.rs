@@ -8,7 +8,7 @@ fn told(stage: &Stage) -> Vec<Vec<(String, String)>> {
     events.map(|(_, event)| event.evidence.clone()).collect()
 }
 
-/// The primary is open, and its agent has said so.
+/// A stable set whose primary reports that it is writable, with semi-sync on.
 fn open() -> Stage {
     let mut stage = Stage::stable(1);
     let report = stage.report(0);
@@ -19,7 +19,7 @@ fn open() -> Stage {
     stage
 }
 
-/// As a real one does: for a while its mysqld does not answer.
+/// Switches semi-sync off on the primary. As on a real server, its mysqld is first unresponsive for a while.
 fn switch_off(stage: &mut Stage) {
     let report = stage.report(0);
     let before = report.clone();
@@ -37,7 +37,7 @@ fn switch_off(stage: &mut Stage) {
 }
 
 #[test]
-fn from_where_writes_were_unprotected_is_told_each_time_and_once() {
+fn each_period_without_semi_sync_is_audited_once_with_its_start_position() {
     let mut stage = open();
     for times in 1..=2 {
         switch_off(&mut stage);
@@ -59,7 +59,7 @@ fn from_where_writes_were_unprotected_is_told_each_time_and_once() {
 }
 
 #[test]
-fn it_is_told_although_the_primary_stays_so_or_says_no_more() {
+fn disabled_semi_sync_is_audited_even_if_it_is_never_enabled_again() {
     let mut stage = open();
     switch_off(&mut stage);
     stage.reports(0);
@@ -68,7 +68,7 @@ fn it_is_told_although_the_primary_stays_so_or_says_no_more() {
 }
 
 #[test]
-fn what_is_too_long_for_the_audit_is_told_once_as_well() {
+fn disabled_semi_sync_is_audited_once_even_with_an_oversized_gtid_set() {
     let mut stage = open();
     switch_off(&mut stage);
     let many: Vec<String> = (0..500)
@@ -81,7 +81,7 @@ fn what_is_too_long_for_the_audit_is_told_once_as_well() {
 }
 
 #[test]
-fn what_is_closed_or_no_primary_or_another_life_is_no_matter() {
+fn semi_sync_off_is_not_audited_on_a_read_only_restarted_or_replica_server() {
     for what in 0..4 {
         let mut stage = open();
         switch_off(&mut stage);
@@ -90,7 +90,7 @@ fn what_is_closed_or_no_primary_or_another_life_is_no_matter() {
             0 => report.super_read_only = Some(true),
             1 => report.incarnation = Incarnation(2),
             2 => report.semi_sync_source = Some(true),
-            // A replica has none.
+            // A replica normally has the source side of semi-sync off.
             _ => {
                 let replica = stage.report(1);
                 replica.semi_sync_source = Some(false);

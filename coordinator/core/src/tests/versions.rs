@@ -16,7 +16,7 @@ fn switchover(stage: &Stage, to: Option<u32>) -> Result<(), String> {
 }
 
 #[test]
-fn a_newer_one_takes_over_only_where_no_older_one_is_left() {
+fn a_switchover_to_a_newer_mysql_is_allowed_only_if_no_older_replica_is_left() {
     let mut stage = Stage::stable(1);
     for (index, version) in [(0, OLD), (1, NEW), (2, OLD)] {
         stage.report(index).mysql_version = version;
@@ -36,7 +36,7 @@ fn a_newer_one_takes_over_only_where_no_older_one_is_left() {
 }
 
 #[test]
-fn a_dead_primary_is_replaced_by_the_oldest_that_has_everything() {
+fn a_failover_prefers_the_oldest_mysql_version_among_complete_replicas() {
     for (versions, expected) in [([NEW, OLD], 2), ([OLD, NEW], 1), ([None, None], 1)] {
         let mut stage = Stage::stable(1);
         for (index, version) in (1..).zip(versions) {

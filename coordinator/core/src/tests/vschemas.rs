@@ -56,7 +56,7 @@ fn rules(stage: &mut Stage, rules: &[(&str, &[&str])]) -> Result<(), Refusal> {
 }
 
 #[test]
-fn a_table_keeps_the_places_of_its_rows() {
+fn a_vschema_change_that_would_misplace_existing_rows_is_refused() {
     let stage = stage();
     let moved = Some("would not be found");
     let numbered = r#"{"pinned":"80","auto_increment":{"column":"id","sequence":"none.ids"}}"#;
@@ -100,7 +100,7 @@ fn routers_are_told_the_keyspace_of_a_sequence() {
 }
 
 #[test]
-fn rules_lie_with_their_keyspaces_and_are_replaced_whole() {
+fn routing_rules_are_stored_with_their_keyspaces_and_replaced_as_a_whole() {
     let mut stage = stage();
     let document = vschema::document(stage.core.state(), &name("shop"));
     rules(
@@ -127,7 +127,7 @@ fn rules_lie_with_their_keyspaces_and_are_replaced_whole() {
 }
 
 #[test]
-fn rules_that_lead_nowhere_are_refused() {
+fn routing_rules_with_an_invalid_source_or_target_are_refused() {
     let cases: [(&str, &[&str], &str); 5] = [
         ("old.t", &["shop.none"], "not found"),
         ("old.t", &["t"], "must be qualified"),

@@ -1,4 +1,4 @@
-//! The record of a workflow follows its primary, and routing follows the record.
+//! Tests that a workflow's record follows the primary's reports, and that routing follows the record.
 
 mod moves;
 
@@ -20,7 +20,7 @@ fn shop() -> KeyspaceName {
     "shop".parse().unwrap()
 }
 
-/// The keyspace's ranges after these transactions, unless they are today's.
+/// The keyspace's shard ranges at this GTID set. None if they are the same as now.
 fn ranges_at(stage: &Stage, set: &str) -> Option<Vec<String>> {
     let state = stage.core.state();
     let later = history::later(history::switches(state, &shop()), |it| {
@@ -47,7 +47,7 @@ fn altering() -> Kind {
 }
 
 impl Stage {
-    /// The keyspace `shop` with a shard on each of so many replica sets, whose agents can run workflows.
+    /// The keyspace `shop` with one shard on each of `sets` replica sets, whose agents can run workflows.
     fn with_shop(sets: u32) -> Self {
         let mut stage = Stage::empty(format::NEWEST).with_stable(sets);
         let (state, names) = (
@@ -112,7 +112,7 @@ impl Stage {
         .map(drop)
     }
 
-    /// The primary of a replica set reports a complete copy under the newest order, with this change.
+    /// Makes a replica set's primary report a complete copy for the newest order, after `change` edits the report.
     fn engine(&mut self, set: u32, switched: bool, change: impl FnOnce(&mut WorkflowReport)) {
         let mut report = WorkflowReport {
             id: self.workflow().id,
@@ -207,7 +207,7 @@ fn routing_changes_only_when_the_primary_has_switched() {
 }
 
 #[test]
-fn a_sharded_keyspace_is_sharded_again_and_each_past_layout_is_known() {
+fn a_sharded_keyspace_can_be_resharded_and_its_past_layouts_are_known() {
     let mut stage = Stage::switching(sharding());
     stage.engine(0, true, |_| ());
     stage.act(Action::Complete).unwrap();
@@ -280,7 +280,7 @@ fn a_failed_switch_releases_routers_and_is_tried_again_later() {
 }
 
 #[test]
-fn a_switch_that_was_given_up_and_cancelled_is_still_followed() {
+fn routing_follows_a_late_switch_even_after_a_timeout_and_a_cancel() {
     let mut stage = Stage::switching(sharding());
     stage.pass(4_000, &[0]);
     assert_eq!(stage.routed(), (1, false));
@@ -311,7 +311,7 @@ fn a_schema_change_that_is_half_switched_cannot_be_cancelled_and_goes_on() {
 }
 
 #[test]
-fn the_way_back_of_a_schema_change_ends_after_a_day() {
+fn a_schema_change_can_be_reverted_for_one_day() {
     let mut stage = Stage::switching(altering());
     let ddl = |stage: &Stage, sql: &str| {
         intent::apply_schema(

@@ -4,7 +4,7 @@ use vt_proto::report::{DiskProbe, DiskState, WriteCause, WriteFailure, WriteProb
 
 use super::{decisions::reveal, *};
 
-/// What a tablet's probes say.
+/// The results of a tablet's write probe and disk probe.
 pub type Probes = (Option<WriteCause>, DiskState);
 
 pub fn say(stage: &mut Stage, index: u32, (cause, state): Probes) {
@@ -24,7 +24,7 @@ pub fn say(stage: &mut Stage, index: u32, (cause, state): Probes) {
     });
 }
 
-/// Time passes, and the primary's write does not return.
+/// Advances time while the primary's probe write keeps hanging.
 fn go_on(stage: &mut Stage, total_ms: u64) {
     for passed_ms in (0..total_ms).step_by(1_000) {
         stage.pass((total_ms - passed_ms).min(1_000), &[]);
@@ -35,19 +35,19 @@ fn go_on(stage: &mut Stage, total_ms: u64) {
     }
 }
 
-/// What comes of it.
+/// The expected outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     Failover,
     HandOver,
-    /// The same, because of what it has to do.
+    /// A switchover because the primary is overloaded.
     HandOverForLoad,
-    /// Nothing happens, and this is said.
+    /// No change of primary; the set is reported as blocked with this text.
     Alarm(&'static str),
     Nothing,
 }
 
-/// The primary's probes say something for a while, the ackers' others; hearts beat all the while.
+/// Reports these probe results for `after_ms`, with healthy replication heartbeats, and checks the outcome.
 fn outcome(primary: Probes, ackers: [DiskState; 2], after_ms: u64, expected: Then) {
     let mut stage = Stage::stable(1);
     for (index, state) in [(1, ackers[0]), (2, ackers[1])] {
@@ -90,9 +90,9 @@ fn outcome(primary: Probes, ackers: [DiskState; 2], after_ms: u64, expected: The
     }
 }
 
-/// A machine with too much to do lets the coordinator on it stand still as well, and others lead in turn: the load is seen all the same.
+/// An overloaded machine also stalls its coordinator, so leaders keep changing. The overload must still be detected.
 #[test]
-fn load_is_seen_by_a_coordinator_that_suffers_from_it() {
+fn an_overloaded_primary_is_detected_by_a_coordinator_that_stalls_too() {
     let mut stage = Stage::stable(1);
     stage.pass(12_000, &[]);
     say(&mut stage, 0, (Some(WriteCause::Unknown), DiskState::Good));
@@ -104,27 +104,27 @@ fn load_is_seen_by_a_coordinator_that_suffers_from_it() {
         stage.step(Event::LeadershipGained);
     }
     assert_eq!(stage.set(0).phase, Phase::Stable, "it leads anew");
-    // Nobody hands over within the first ten seconds of a record that is new to the leader.
+    // No switchover starts within ten seconds after the leader first sees the record.
     go_on(&mut stage, 11_000);
     assert_eq!(stage.set(0).phase, handing_over_to(1));
 }
 
 #[test]
-fn what_a_primary_suffers_from_is_told_apart() {
+fn each_kind_of_write_failure_on_the_primary_has_its_own_response() {
     use DiskState::{Failed, Full, Good, Stalled};
     use Then::{Alarm, Failover, HandOver, HandOverForLoad, Nothing};
     use WriteCause::{Acknowledgements, DiskSpace, Refused, Unknown};
     let well = [Good, Good];
     for (primary, ackers, after_ms, expected) in [
         ((None, Good), well, 20_000, Nothing),
-        // Both classes, for half a second after the agent's second.
+        // The write probe and the disk probe both fail: failover after 0.5 s, on top of the agent's 1 s.
         ((Some(Unknown), Stalled), well, 400, Alarm("hang")),
         ((Some(Unknown), Stalled), well, 800, Failover),
         ((Some(Unknown), Failed), well, 800, Failover),
         ((Some(DiskSpace), Full), well, 800, Failover),
-        // mysqld's own word suffices.
+        // mysqld's own report of a full disk is enough.
         ((Some(DiskSpace), Good), well, 800, Failover),
-        // Each alone proves nothing.
+        // One failing probe alone causes no failover.
         (
             (Some(Unknown), Good),
             well,
@@ -134,7 +134,7 @@ fn what_a_primary_suffers_from_is_told_apart() {
         ((Some(Unknown), Good), well, 31_000, HandOverForLoad),
         ((Some(Refused), Good), well, 40_000, Alarm("refuses writes")),
         ((None, Stalled), well, 40_000, Alarm("still writes")),
-        // The ackers' trouble.
+        // Waiting for acknowledgements is a problem of the ackers.
         (
             (Some(Acknowledgements), Stalled),
             well,
@@ -148,12 +148,12 @@ fn what_a_primary_suffers_from_is_told_apart() {
             Alarm("acknowledgements"),
         ),
         ((Some(Refused), Good), well, 20_000, Alarm("refuses writes")),
-        // Nothing hangs yet.
+        // The disk is bad, but no write hangs yet.
         ((None, Full), well, 1_800, Alarm("its disk is full")),
         ((None, Full), well, 2_300, HandOver),
         ((Some(Refused), Full), well, 2_300, HandOver),
         ((None, Failed), well, 2_300, HandOver),
-        // Nobody to go to.
+        // No acker has a healthy disk.
         (
             (Some(DiskSpace), Full),
             [Full, Stalled],
@@ -161,7 +161,7 @@ fn what_a_primary_suffers_from_is_told_apart() {
             Alarm("no acker with a healthy disk"),
         ),
         ((None, Full), [Full, Full], 20_000, Alarm("free disk space")),
-        // One of two ackers with a healthy disk cannot finish a failover that needs two answers, and is asked for.
+        // One healthy acker of two is not enough for a failover, which needs two answers, but it is for a switchover.
         ((None, Full), [Good, Full], 2_300, HandOver),
     ] {
         outcome(primary, ackers, after_ms, expected);
@@ -187,7 +187,7 @@ fn a_failover_that_could_not_be_finished_is_not_begun() {
 }
 
 #[test]
-fn what_this_coordinator_slept_through_is_not_counted() {
+fn a_leader_stall_does_not_count_as_time_that_writes_hang() {
     let mut stage = Stage::stable(1);
     say(
         &mut stage,
@@ -204,7 +204,7 @@ fn what_this_coordinator_slept_through_is_not_counted() {
 }
 
 #[test]
-fn silence_after_a_word_of_hanging_writes_makes_it_no_longer() {
+fn silence_after_a_report_of_hanging_writes_does_not_count_as_hanging() {
     let mut stage = Stage::stable(1);
     say(
         &mut stage,
@@ -214,7 +214,7 @@ fn silence_after_a_word_of_hanging_writes_makes_it_no_longer() {
     stage.reports(0);
     stage.pass(900, &[0]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // Its writes were late because it slept.
+    // The primary's writes were late only because it was paused.
     say(&mut stage, 0, (None, DiskState::Good));
     stage.pass(2_000, &[]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
@@ -222,13 +222,13 @@ fn silence_after_a_word_of_hanging_writes_makes_it_no_longer() {
 }
 
 #[test]
-fn one_that_cannot_hand_over_is_replaced() {
+fn a_primary_that_cannot_complete_its_switchover_is_failed_over() {
     let mut stage = Stage::stable(1);
     stage.pass(12_000, &[]);
     say(&mut stage, 0, (None, DiskState::Full));
     stage.pass(2_400, &[]);
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
-    // Its agent cannot write down what it is asked for.
+    // The primary's agent cannot store the demotion order on its full disk.
     stage.pass(1_400, &[]);
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
     stage.pass(800, &[]);
@@ -242,7 +242,7 @@ fn one_that_cannot_hand_over_is_replaced() {
 }
 
 #[test]
-fn writes_that_begin_to_hang_during_a_hand_over_end_it() {
+fn writes_that_start_to_hang_during_a_switchover_turn_it_into_a_failover() {
     let mut stage = Stage::stable(1);
     stage.pass(12_000, &[]);
     say(&mut stage, 0, (None, DiskState::Full));
@@ -259,13 +259,13 @@ fn writes_that_begin_to_hang_during_a_hand_over_end_it() {
 }
 
 #[test]
-fn a_hand_over_is_not_asked_for_again_at_once() {
+fn a_failed_automatic_switchover_is_not_retried_at_once() {
     let mut stage = Stage::stable(1);
     stage.pass(12_000, &[]);
     say(&mut stage, 0, (None, DiskState::Full));
     stage.pass(2_400, &[]);
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
-    // The candidates stop to apply: the old primary keeps what it has.
+    // The candidates' appliers stop, so the old primary stays primary.
     stage.replication(1).sql = ThreadState::Off;
     stage.replication(2).sql = ThreadState::Off;
     stage.pass(400, &[]);
@@ -277,7 +277,7 @@ fn a_hand_over_is_not_asked_for_again_at_once() {
     assert!(matches!(stage.set(0).phase, Phase::Switching { .. }));
 }
 
-/// Commits of the primary wait; what its ackers hear of it.
+/// A set whose primary's commits wait for acknowledgements. `hear` has the state of each acker's receiver thread.
 fn cut_off(hear: [Option<ThreadState>; 2], for_ms: u64) -> Stage {
     let mut stage = Stage::stable(1);
     let waits = Some(WriteCause::Acknowledgements);
@@ -298,7 +298,7 @@ fn cut_off(hear: [Option<ThreadState>; 2], for_ms: u64) -> Stage {
 }
 
 #[test]
-fn a_primary_that_its_ackers_have_lost_while_commits_wait_is_replaced() {
+fn a_primary_cut_off_from_its_ackers_while_commits_wait_is_replaced() {
     use ThreadState::{Connecting, On};
     for hear in [[On, On], [Connecting, Connecting], [On, Connecting]] {
         let hear = hear.map(Some);
@@ -316,7 +316,7 @@ fn a_primary_that_its_ackers_have_lost_while_commits_wait_is_replaced() {
             "{reason}"
         );
     }
-    // Ackers that do not run could acknowledge nobody's writes.
+    // No failover if ackers are down: they could not acknowledge a new primary's writes either.
     for hear in [[None, None], [None, Some(On)]] {
         assert_eq!(
             cut_off(hear, 20_000).set(0).phase,
@@ -326,13 +326,13 @@ fn a_primary_that_its_ackers_have_lost_while_commits_wait_is_replaced() {
     }
 }
 
-/// Somebody switched semi-sync off while commits waited, and their clients were told OK; or whoever acknowledged them is away.
+/// Semi-sync was switched off while commits waited, so their clients got an OK; or the acker that has them is down.
 #[test]
-fn a_primary_that_alone_has_what_it_confirmed_stays_while_it_lives() {
+fn a_live_primary_with_the_only_copy_of_confirmed_writes_is_not_replaced() {
     for (is_open, received, is_replaced) in [
         (true, ["1-3", "1-4"], false),
         (true, ["1-3", "1-5"], true),
-        // Started anew, it has committed what nobody was told of.
+        // After a restart, the primary has committed transactions for which no client got an OK.
         (false, ["1-3", "1-4"], true),
     ] {
         let mut stage = cut_off([Some(ThreadState::Connecting); 2], 0);
@@ -355,18 +355,18 @@ fn a_primary_that_alone_has_what_it_confirmed_stays_while_it_lives() {
     }
 }
 
-/// Heartbeats pass and acknowledgements do not. Told by what has been received, or anybody who is slow would be deposed for it.
+/// Heartbeats arrive but acknowledgements do not. The check uses received GTIDs, so slowness alone causes no failover.
 #[test]
 fn commits_that_wait_although_they_were_received_end_in_a_failover() {
-    // What each acker has, what the primary commits by its own word, whether they connect again and again, and whether another primary
-    // is looked for.
+    // Columns: the GTIDs that each acker has received, the GTIDs that the primary is committing, whether the ackers
+    // keep reconnecting, and whether a failover starts.
     for (received, committing, reconnect, is_dead) in [
         (["1-7", "1-7"], None, false, true),
         (["1-7", "1-5"], None, false, true),
         (["1-5", "1-5"], None, false, false),
         (["1-7", "1-7"], None, true, false),
         (["1-7", "1-5"], Some("6-7"), false, true),
-        // Large ones are still on their way, and are committed together.
+        // Large transactions of the same group commit are still in transit.
         (["1-7", "1-7"], Some("6-9"), false, false),
     ] {
         let mut stage = Stage::stable(1);
@@ -375,7 +375,7 @@ fn commits_that_wait_although_they_were_received_end_in_a_failover() {
         stage.position(0, &of_primary("1-5"), &of_primary("1-5"));
         stage.report(0).committing = committing.map(|it| gtids(&of_primary(it)));
         for (acker, numbers) in [(1, received[0]), (2, received[1])] {
-            // What a stranger wrote there is not what waits.
+            // Transactions from another server UUID are not the waiting commits, and are ignored.
             let all = format!("{},{}", of_primary(numbers), "B:1-3");
             stage.position(acker, &of_primary("1-5"), &all);
         }
@@ -399,9 +399,9 @@ fn commits_that_wait_although_they_were_received_end_in_a_failover() {
     }
 }
 
-/// A large transaction on a slow link has been on its way for long when it arrives; its acknowledgement follows a moment later.
+/// A large transaction on a slow link arrives after a long wait. Its acknowledgement follows a moment later.
 #[test]
-fn what_has_just_arrived_is_about_to_be_acknowledged() {
+fn a_transaction_that_has_just_arrived_gets_time_to_be_acknowledged() {
     let mut stage = Stage::stable(1);
     let uuid = stage.report(0).server_uuid.clone().unwrap();
     let of_primary = |numbers: &str| format!("{uuid}:{numbers}");
@@ -425,9 +425,9 @@ fn what_has_just_arrived_is_about_to_be_acknowledged() {
     assert!(matches!(stage.set(0).phase, Phase::Revoking { .. }));
 }
 
-/// What made them lose it may come again: it goes on only where all others have long to apply.
+/// The network fault may recur, so the old primary is chosen again only if all other tablets have much to apply.
 #[test]
-fn a_primary_that_its_ackers_have_lost_is_the_last_choice_for_the_next_epoch() {
+fn a_primary_that_was_cut_off_from_its_ackers_is_the_last_choice_in_the_failover() {
     let everything = "A:1-20000";
     for (applied, next) in [("A:1-19990", 1), ("A:1-15000", 1), ("A:1-9000", 0)] {
         let mut stage = cut_off([Some(ThreadState::On); 2], 1_500);
@@ -440,7 +440,7 @@ fn a_primary_that_its_ackers_have_lost_is_the_last_choice_for_the_next_epoch() {
         stage.report(0).write_probe = None;
         stage.everybody_reports();
         if next == 1 {
-            // Whoever is chosen has applied everything first.
+            // The candidate must apply all its transactions before it is promoted.
             assert_eq!(stage.set(0).primary, None, "{applied}");
             stage.position(1, everything, everything);
             stage.reports(1);
@@ -456,7 +456,7 @@ fn a_primary_that_its_ackers_have_lost_is_the_last_choice_for_the_next_epoch() {
 }
 
 #[test]
-fn ackers_that_come_back_are_given_time_to_find_the_primary() {
+fn restarted_ackers_get_time_to_connect_to_the_primary() {
     let mut stage = cut_off([None, None], 5_000);
     for acker in [1, 2] {
         stage.report(acker).mysqld = MysqldState::Running;
@@ -464,7 +464,7 @@ fn ackers_that_come_back_are_given_time_to_find_the_primary() {
     }
     stage.pass(900, &[]);
     assert_eq!(stage.set(0).phase, Phase::Stable);
-    // One of two hears it again.
+    // One of the two ackers is connected again.
     stage.replication(1).io = ThreadState::On;
     stage.pass(5_000, &[]);
     assert_eq!(stage.set(0).phase, Phase::Stable);

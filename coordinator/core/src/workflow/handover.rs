@@ -15,9 +15,9 @@ use vt_proto::{
 use super::situation::{Decision, SILENT_PRIMARY, Situation, is_in_doubt};
 use crate::log::{checks::refuse, command::RecordValue, refusal::Refusal, state::State};
 
-/// Writes wait at most so long for one attempt to switch, besides the time for renaming tables.
+/// The longest that one switch attempt may hold writes, excluding the time for renaming tables.
 const SWITCH_MS_MAX: u64 = 3_000;
-/// The old primary estimates that time for one idle server. Both may have to rename, under load.
+/// Multiplies the old primary's estimated rename time, which assumes one idle server. Both may rename, under load.
 const RENAME_FACTOR: u64 = 8;
 
 pub(super) fn check_restores(state: &State, moved: &Move) -> Result<(), Refusal> {
@@ -33,7 +33,7 @@ pub(super) fn check_restores(state: &State, moved: &Move) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Refuses what only a move cannot do now.
+/// Refuses an action that is not possible in the current state of a move. Other workflows always pass.
 pub(super) fn check_action(workflow: &Workflow, action: Action) -> Result<(), String> {
     if action == Action::Diff && !workflow.switches.is_empty() {
         return Err("has switched, and the copy that it has left behind no longer changes, so there is nothing to compare".to_owned());
@@ -98,7 +98,8 @@ impl Situation<'_> {
         }
     }
 
-    /// Also notes since when the taker's copy is complete. A new clone's position says that already.
+    /// Begins the switch, and records the GTID set from which the target's copy is complete. A new clone has recorded
+    /// it already.
     fn begin_handover(
         &self,
         moved: &Move,
@@ -155,7 +156,7 @@ impl Situation<'_> {
             switch.are_first = count(to) == 0;
             switch.are_last = count(from) == moved.ranges.len();
         }
-        // Comparisons that were asked for were about the other direction.
+        // Comparisons requested before the switch were for the opposite direction.
         next.diff = 0;
         let message = format!(
             "has moved its data from {from} to {to}, after {} ms",

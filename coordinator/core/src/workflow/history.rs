@@ -10,7 +10,7 @@ use super::kinds;
 pub use super::layouts::{Layout, Switched};
 use crate::log::state::State;
 
-/// Oldest first. Each of these workflows began after the one before had finished.
+/// The switches of a keyspace, oldest first. Their workflows never overlap in time.
 pub fn switches<'a>(state: &'a State, keyspace: &KeyspaceName) -> Vec<Switched<'a>> {
     let all = || state.workflows.values().map(|it| &it.value);
     let own = all().filter(|it| it.involves(keyspace));
@@ -40,7 +40,7 @@ pub fn switches<'a>(state: &'a State, keyspace: &KeyspaceName) -> Vec<Switched<'
     each.filter_map(switched).collect()
 }
 
-/// Those behind the last one that `is_past` accepts.
+/// The switches after the last one that `is_past` accepts.
 pub fn later<'a>(
     mut all: Vec<Switched<'a>>,
     is_past: impl Fn(&Switched<'a>) -> bool,
@@ -54,7 +54,7 @@ impl Switched<'_> {
     }
 }
 
-/// Today's layout with these switches undone.
+/// The current layout with these switches undone.
 pub fn layout_before<'a>(
     state: &State,
     keyspace: &KeyspaceName,

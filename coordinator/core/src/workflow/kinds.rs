@@ -88,7 +88,7 @@ pub(crate) trait WorkflowKind {
     }
 }
 
-/// Joins what the old and the new primary have found, and chooses the method.
+/// Combines the check results of the source and the target primary, and chooses how to move.
 pub fn judge(state: &State, health: &Health, new: &Workflow, both: [Checked; 2]) -> Checked {
     let [mut checked, target] = both;
     checked.problems.extend_from_slice(&target.problems);

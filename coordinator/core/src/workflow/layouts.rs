@@ -20,7 +20,7 @@ use crate::log::{
     vschema,
 };
 
-/// Every shard gets every table, and a switch back renames them all while writes wait.
+/// The maximum number of shards. Each gets every table, and a switch back renames them all while writes wait.
 pub(super) const SHARDS_MAX: u16 = 256;
 
 /// A switch that has changed a keyspace's shards, their places, or its set of tables.
@@ -29,14 +29,14 @@ pub struct Switched<'a> {
     pub switch: &'a Switch,
     /// The replica set that has the data afterwards.
     pub set: &'a ReplicaSetName,
-    /// A point of that replica set is after the switch if it has these transactions.
+    /// A GTID set of that replica set is after the switch if it contains these transactions.
     pub mark: GtidSet,
 }
 
 pub struct Layout<'a> {
-    /// In the order of their ranges.
+    /// Sorted by key range.
     pub shards: Vec<Shard>,
-    /// None: no workflow has replaced it since.
+    /// The vschema at that time. None if no workflow has replaced it since.
     pub vschema: Option<&'a VschemaParts>,
 }
 
@@ -86,7 +86,7 @@ pub(super) fn schemas(workflow: &Workflow, switched: bool) -> Vec<String> {
     Vec::from_iter(ranges.map(|it| it.schema_name(&workflow.keyspace)))
 }
 
-/// The vschema that a sharding has before or after its switch. Empty: it has none.
+/// The vschema of a sharding workflow before or after its switch. Empty if there is none.
 pub(super) fn vschema_of(workflow: &Workflow, switched: bool) -> String {
     let document = workflow.layout(switched).and_then(|(_, parts)| {
         let parts = parts.iter().map(|it| (it.0.as_str(), it.1.as_str()));

@@ -17,7 +17,7 @@ use crate::event::Now;
 use crate::log::command::{Change, RecordKey, RecordValue};
 use crate::log::state::State;
 
-/// Finished schema changes that are kept for people to read. The records of sharded keyspaces stay: restores need them.
+/// How many finished schema changes are kept for operators to read. Sharding records always stay: restores need them.
 const FINISHED_KEPT_MAX: usize = 200;
 
 /// The next commit for a workflow, if one is due.
@@ -42,7 +42,7 @@ pub fn event(workflow: &Workflow, now: Now, kind: EventKind, what: &str) -> Audi
 /// Stores a workflow. If a keyspace has switched, its shards and vschema change in the same commit.
 pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
     let (deleted, mut values) = layouts::switch(state, &workflow).unwrap_or_else(|| {
-        // A new revision of a shard makes its replica set's desired states and its keyspace's routing newer.
+        // Rewriting a shard raises the versions of its replica set's desired states and of its keyspace's routing.
         let mut seen = BTreeSet::new();
         let shards = state.shards_in(&workflow.keyspace).map(|it| &it.value);
         let firsts = shards.filter(|it| seen.insert(&it.replica_set)).cloned();
@@ -67,7 +67,7 @@ pub fn changes(state: &State, workflow: Workflow) -> Vec<Change> {
     records.into_iter().map(change).collect()
 }
 
-/// A workflow as the primary of a replica set gets it.
+/// The order that the primary of a replica set gets for a workflow.
 pub fn order(state: &State, workflow: &Workflow, set: &ReplicaSetName) -> WorkflowOrder {
     let schemas = kinds::of(&workflow.kind)
         .schemas(workflow)

@@ -11,7 +11,7 @@ use vt_proto::{
 
 use super::situation::{Decision, SILENT_PRIMARY, Situation, changed, is_in_doubt, sets};
 
-/// Routers stop holding statements after so long if the primary's agent is silent, and in any case after the second time.
+/// Routers stop holding statements once the primary's agent is silent this long, or after `SWITCH_MS_MAX`.
 const SILENT_SWITCH_MS_MAX: u64 = 3_000;
 const SWITCH_MS_MAX: u64 = 60_000;
 
@@ -74,7 +74,8 @@ impl Situation<'_> {
             .then(|| self.failed_switch(failed.switch_failure.clone()))
     }
 
-    /// This only releases the routers. If the primary has switched after all, the record follows when it says so.
+    /// Abandons a switch that timed out, which only releases the routers. If the primary reports later that it has
+    /// switched, the record follows.
     fn abandon_switch(&self) -> Option<Decision> {
         if self.workflow.phase != Phase::Switching {
             return None;

@@ -6,10 +6,10 @@ use vt_vschema::Vschema;
 use super::{kinds, situation::unfinished};
 use crate::log::{moves, state::State, vschema};
 
-/// A reader of a keyspace's binary log can be so many switches behind.
+/// How many switches a reader of a keyspace's binary log may fall behind.
 const HANDOVERS_ROUTED_MAX: usize = 128;
 
-/// Those that routers are told of.
+/// The newest hand-overs of a keyspace's shards, which are sent to routers.
 pub fn newest_handovers(state: &State, keyspace: &KeyspaceName) -> Vec<Handover> {
     let mut all = moves::handovers(state, keyspace);
     all.split_off(all.len().saturating_sub(HANDOVERS_ROUTED_MAX))
@@ -30,7 +30,7 @@ pub fn last_switch(state: &State, keyspace: &KeyspaceName) -> Option<Switch> {
         .cloned()
 }
 
-/// The keyspace's own routing rules, and those by which both names of a moving table mean the copy that is in use.
+/// The keyspace's stored routing rules, plus rules that send both names of a moving table to the copy in use.
 pub fn routing_rules(state: &State, keyspace: &KeyspaceName) -> Option<String> {
     let stored = vschema::rules_of(state, keyspace);
     let workflows = unfinished(state, keyspace);

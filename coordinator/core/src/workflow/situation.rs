@@ -14,16 +14,16 @@ use vt_proto::{
 
 use crate::{event::Now, health::Health, log::state::State};
 
-/// A switch begins only while the copy and all replicas are less far behind.
+/// A switch begins only while the copy and all replicas lag by less than this.
 pub(super) const LAG_MS_MAX: u64 = 1_000;
 /// The pause after a failed switch doubles up to this.
 const RETRY_MS_MAX: u64 = 30 * 60_000;
-/// What a copy must leave free on every disk.
+/// The free space that a copy must leave on every disk.
 const SPARE_BYTES: u64 = 256 << 20;
 /// The failure of a switch whose outcome is unknown. It stays in the record until the primary has reported again.
 pub(super) const SILENT_PRIMARY: &str = "the primary did not report in time";
 
-/// What decisions about one workflow look at.
+/// The inputs for decisions about one workflow.
 #[derive(Clone, Copy)]
 pub struct Situation<'a> {
     pub state: &'a State,
@@ -62,7 +62,7 @@ pub fn sets(state: &State, workflow: &Workflow) -> BTreeSet<ReplicaSetName> {
     shards.map(|it| it.value.replica_set.clone()).collect()
 }
 
-/// Why a tablet of this replica set has no room to copy so many bytes. The copy also passes through the binary log.
+/// The reason, if a tablet of this set lacks disk space to copy `bytes`. The copy is also written to the binary log.
 pub fn lacks_room(
     state: &State,
     health: &Health,
@@ -91,7 +91,7 @@ impl<'a> Situation<'a> {
         (set.phase == SetPhase::Stable && report.serving == Some(set.epoch)).then_some(report)
     }
 
-    /// What the open primary of a replica set reports about the present order.
+    /// The report of a replica set's open primary about the workflow's current order.
     pub(crate) fn report(&self, set: &ReplicaSetName) -> Option<&'a WorkflowReport> {
         let mut reports = self.open_primary(set)?.workflows.as_ref()?.reports.iter();
         reports.find(|it| (it.id, it.order) == (self.workflow.id, self.workflow.order))
@@ -103,7 +103,7 @@ impl<'a> Situation<'a> {
         sets.iter().map(|set| self.report(set)).collect()
     }
 
-    /// A clock that was set back must not prolong a pause or a hold by as much.
+    /// The time since the workflow last changed. It is absolute, so a clock set back cannot prolong a pause or hold.
     pub(super) fn age_ms(&self) -> u64 {
         self.now.unix_ms.abs_diff(self.workflow.changed_ms)
     }
@@ -137,8 +137,8 @@ impl<'a> Situation<'a> {
         (stopped, EventKind::WorkflowStopped, message)
     }
 
-    /// The primary keeps the old tables by itself; this tells the operator. A cleanup stays one, because other replica sets
-    /// may have dropped theirs.
+    /// Stops a workflow whose verification failed, to tell the operator; the primary keeps the old tables anyway. A
+    /// cleanup stays in its phase, because other replica sets may have dropped their old tables.
     pub(super) fn failed_verification(&self, reports: &[&WorkflowReport]) -> Option<Decision> {
         let workflow = Some(self.workflow).filter(|it| !it.is_unverified() && !it.is_finished())?;
         let report = reports.iter().find(|it| it.error.starts_with(UNVERIFIED))?;
@@ -220,7 +220,7 @@ impl<'a> Situation<'a> {
             0 => 0,
             count => RETRY_MS_MAX.min(500 << count.min(20)),
         };
-        // A replica set that has switched alone cannot stay so.
+        // If only some replica sets have switched, the others must follow.
         let is_half_switched = reports
             .iter()
             .any(|it| it.switched == Some(!workflow.switched));

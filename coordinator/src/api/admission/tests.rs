@@ -13,17 +13,17 @@ fn connection(port: u16) -> Connection {
     Some(SocketAddr::from(([127, 0, 0, 1], port)))
 }
 
-/// Whose turn has come, without waiting.
+/// Whether the call has been admitted. Does not wait.
 fn came(turn: &mut WaitingCall) -> bool {
     let came = turn.receiver.try_recv().is_ok();
     if came {
-        // It was taken out; as `come` would, this test gives it back by hand.
+        // The admission is consumed, so the test must free the slot itself.
         turn.receiver.close();
     }
     came
 }
 
-/// As many connections as fill the coordinator, each with all the calls that it may have.
+/// Fills all slots of the coordinator, with connections that each have the maximum number of calls.
 fn flood(admission: &Admission) -> Vec<WaitingCall> {
     let mut turns = Vec::new();
     for port in 1..=(RUNNING_MAX / RUNNING_PER_CONNECTION_MAX) as u16 {
@@ -35,7 +35,7 @@ fn flood(admission: &Admission) -> Vec<WaitingCall> {
 }
 
 #[test]
-fn one_connection_fills_its_own_line_and_no_other() {
+fn a_flooding_connection_fills_only_its_own_queue() {
     let admission = Admission::default();
     let mut turns = Vec::new();
     let refused = loop {
@@ -60,9 +60,9 @@ fn one_connection_fills_its_own_line_and_no_other() {
     assert!(came(&mut other), "another connection does not wait at all");
 }
 
-/// Without turns it would come after all those that wait already: hundreds.
+/// Without round-robin, a new connection would wait behind hundreds of queued calls.
 #[test]
-fn in_a_full_coordinator_a_newcomer_comes_within_one_round() {
+fn a_new_connection_to_a_full_coordinator_is_admitted_within_one_round() {
     let admission = Admission::default();
     let mut flood = flood(&admission);
     let connections = RUNNING_MAX / RUNNING_PER_CONNECTION_MAX;
@@ -86,13 +86,13 @@ fn in_a_full_coordinator_a_newcomer_comes_within_one_round() {
 }
 
 #[test]
-fn places_of_callers_that_went_away_are_given_on_and_nothing_is_kept_of_them() {
+fn slots_of_cancelled_calls_are_reused_and_leave_no_state() {
     let admission = Admission::default();
     let mut turns: Vec<WaitingCall> = Vec::new();
     for _ in 0..RUNNING_PER_CONNECTION_MAX + 3 {
         turns.push(admission.enter(connection(1)).unwrap());
     }
-    // Two that wait give up, then one whose turn has come and who does not know it yet.
+    // Two queued calls are cancelled, then one that was admitted but has not begun.
     turns.drain(RUNNING_PER_CONNECTION_MAX..RUNNING_PER_CONNECTION_MAX + 2);
     turns.remove(0);
     assert!(
@@ -107,7 +107,7 @@ fn places_of_callers_that_went_away_are_given_on_and_nothing_is_kept_of_them() {
 }
 
 #[tokio::test]
-async fn a_place_ends_with_its_call() {
+async fn a_slot_is_freed_when_its_call_ends() {
     let admission = Admission::default();
     let place = admission.enter(connection(1)).unwrap().come().await;
     assert_eq!(admission.lock().running, 1);
@@ -116,7 +116,7 @@ async fn a_place_ends_with_its_call() {
 }
 
 #[test]
-fn callers_say_how_long_they_wait() {
+fn the_grpc_timeout_header_is_parsed() {
     let cases = [
         ("5S", Some(5_000)),
         ("250m", Some(250)),
@@ -139,7 +139,7 @@ fn callers_say_how_long_they_wait() {
     assert_eq!(timeout_of(&HeaderMap::new()), None);
 }
 
-/// One call of a method over a connection, through the step before the services.
+/// Calls a method through the admission middleware, from the connection with this port.
 async fn call(router: &Router, method: &str, port: u16) -> Response<Body> {
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = format!("/vitrail.v1.{method}").parse().unwrap();
@@ -150,7 +150,7 @@ async fn call(router: &Router, method: &str, port: u16) -> Response<Body> {
     router.clone().call(request).await.unwrap()
 }
 
-/// Services that answer nothing before they are told to.
+/// The mock service blocks every call until the test releases it.
 #[tokio::test]
 async fn a_flood_of_one_connection_is_refused_and_others_get_through() {
     let (began, answer) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
@@ -177,7 +177,7 @@ async fn a_flood_of_one_connection_is_refused_and_others_get_through() {
         assert_eq!(refused.headers()[error::RETRYABLE_KEY], "true");
     }
     assert_eq!(began.load(Ordering::SeqCst), RUNNING_PER_CONNECTION_MAX);
-    // Another client, a router and an agent stand behind nobody, even of the same address.
+    // Calls of another client, a router and an agent are not queued, even from the same address.
     for (method, port) in [
         ("Admin/ListTablets", 2),
         ("Routing/Watch", 1),

@@ -30,14 +30,15 @@ use crate::{
     },
 };
 
-/// A search may read the whole archive.
+/// The time limit for planning a restore, which may search the whole archive.
 const PLAN_LIMIT: Duration = Duration::from_secs(3_600);
 /// How long a plan waits for the archive to reach the present.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(10);
-/// The write probes of an idle primary are archived once a minute. A GTID set or a new backup that includes them has to wait for that.
+/// The extra wait for a GTID set or new backup that includes write probes. Those of an idle primary are archived only
+/// once a minute.
 const PROBE_PATIENCE: Duration = Duration::from_secs(55);
 const PROBES_MAX: u64 = 150;
-/// For reading one manifest.
+/// The time limit for reading one manifest.
 const MANIFEST_LIMIT: Duration = Duration::from_secs(10);
 const ARCHIVE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -53,7 +54,7 @@ impl Backups {
             Aim::At(Moment::Time { unix_us }) => Some(unix_us / 1_000),
             _ => None,
         };
-        // An operator who has just dropped a table is faster than the archive.
+        // Waits for the archive to catch up: an operator may ask for a restore right after dropping a table.
         let sets = loop {
             let (wish, backup) = (wish.clone(), backup.clone());
             let sets = self.read(move |desk| {
@@ -170,7 +171,7 @@ impl Backups {
     }
 }
 
-/// None in a cluster of one replica set.
+/// The data needed to restore consistently across replica sets. None in a cluster of one replica set.
 fn agreement(
     desk: LeaderView<'_>,
     scope: Scope,
@@ -185,15 +186,15 @@ fn agreement(
     })
 }
 
-/// What the restore has to agree with. A tablet catches up with its primary. A GTID, a statement or a backup is meant
-/// exactly, and the latest state of one replica set alone should lose as little as possible.
+/// The scope in which a restore must be consistent. A tablet needs none: it catches up with its primary. A GTID,
+/// statement or backup is restored exactly, and a single replica set's latest state should lose as little as possible.
 fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
     match (&wish.what, aim) {
         (What::Tablet(_), _) => None,
         (What::Side(_), _) => is_one_of_several.then_some(Scope::Keyspace),
         (_, Aim::At(Moment::Time { .. })) => Some(Scope::Cluster),
         (_, Aim::At(Moment::Latest)) if is_one_of_several => Some(Scope::Cluster),
-        // What the archive lacks is given up, whatever else it has written to.
+        // The operator accepts losing unarchived transactions, even if they also wrote to other replica sets.
         (_, Aim::At(Moment::Latest)) if wish.accept_loss => None,
         _ => Some(Scope::Exact),
     }
@@ -205,7 +206,7 @@ fn is_behind(scene: &BackupContext<'_>, now_ms: u64) -> bool {
     is_written && scene.archive().is_none_or(|it| it.fresh_ms < now_ms)
 }
 
-/// Whether the archive lacks so few of `wanted` that they may be write probes that wait.
+/// Whether the archive lacks so few GTIDs of `wanted` that they may be write probes that are not archived yet.
 fn is_just_ahead(scene: &BackupContext<'_>, wanted: &GtidSet) -> bool {
     let lacking = scene
         .archive()

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 use vt_coordinator_core::log::vschema::BESIDES;
 
-/// Of the live keyspace's parts, for these tables (none: all). Each table keeps only what says where its rows lie.
+/// Builds the vschema of `tables` (empty: all) from the live keyspace's. Each table keeps only what locates its rows.
 pub(super) fn of<'a>(
     parts: impl Iterator<Item = (&'a str, &'a str)>,
     tables: &[String],
@@ -35,7 +35,7 @@ pub(super) fn of<'a>(
         }
         side.push((name, Value::from(kept).to_string()));
     }
-    // Unqualified names of tables keep meaning the live ones.
+    // Unqualified table names still resolve to the live tables.
     let besides = json!({"sharded": true, "require_explicit_routing": true, "vindexes": vindexes});
     side.push((BESIDES.to_owned(), besides.to_string()));
     side

@@ -42,7 +42,7 @@ impl Backups {
             key_id: None,
         };
         let asked = record.clone();
-        // What the records refuse, also for the group's format, is refused before the store is touched.
+        // The request is checked against the records and the log format before the store is touched.
         let known = self.node.read(true, move |core, status| {
             let desk = core.desk(status.now);
             within_format(core, status, desk.add_store(&asked)?.into_command(""))?;
@@ -114,7 +114,7 @@ impl Backups {
                 Ok(sum)
             }),
         );
-        // A collection goes on when its caller leaves, because backups wait until it has ended.
+        // Garbage collection continues if the caller disconnects, because backups wait until it has ended.
         let outcome = match request.collect {
             true => tokio::spawn(work)
                 .await
@@ -148,7 +148,7 @@ async fn prepare(
                 .await?;
         }
     }
-    // A recorded store that is missing is a volume that is not mounted, and must not be made again.
+    // A known store is never created again: if it is missing, its volume is probably not mounted.
     Ok(match old {
         Some(_) => Store::open(&config(&new), Some(&cluster_id)).await?,
         None => Store::create(&config(&new), &cluster_id).await?,

@@ -45,7 +45,7 @@ pub(super) fn all(
     })
 }
 
-/// Of one replica set that is backed up.
+/// The API's view of the backups of one replica set.
 pub fn of_set(scene: &BackupContext<'_>, stock: &Stocktaking) -> wire::SetBackups {
     // The store may still hold older copies that are damaged or about to be deleted.
     let usable = scene

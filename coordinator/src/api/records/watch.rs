@@ -22,9 +22,9 @@ use vt_proto::{epoch::Revision, wire::RecordsUpdate};
 use super::error;
 use crate::node::Handle;
 
-/// Changes of the window that are put into one update at most: a reader that is behind catches up in few messages.
+/// The most log entries in one update. It is high, so that a lagging reader catches up in few messages.
 const UPDATE_ENTRIES_MAX: usize = 256;
-/// Bytes of one update: below what clients take in one message unless told otherwise (4 MiB).
+/// The size limit of one update, below the default message limit of gRPC clients (4 MiB).
 const UPDATE_BYTES_MAX: usize = 1 << 20;
 
 /// A whole state at a revision, encoded.
@@ -33,7 +33,7 @@ struct Full {
     deltas: Vec<Delta>,
 }
 
-/// Full states, one for all who need one at the same time.
+/// A cache of the encoded full state, shared by the subscribers that need it at the same time.
 #[derive(Clone)]
 pub struct FullStates {
     node: Handle,
@@ -48,7 +48,7 @@ impl FullStates {
         }
     }
 
-    /// A full state from which the window goes on.
+    /// A full state that is recent enough for the window to have all later changes.
     async fn get(&self) -> Result<Arc<Full>, Status> {
         let mut newest = self.newest.lock().await;
         if let Some(full) = newest.as_ref()
@@ -68,13 +68,13 @@ impl FullStates {
     }
 }
 
-/// Where one subscriber is.
+/// The position and filter of one subscriber.
 pub struct RecordSubscriber {
     fulls: FullStates,
     newest: watch::Receiver<Revision>,
     kinds: BTreeSet<RecordKind>,
     position: Revision,
-    /// A full state under way, and how much of it was sent.
+    /// The full state that is being sent, and how many of its records were sent so far.
     full: Option<(Arc<Full>, usize)>,
 }
 
@@ -95,7 +95,7 @@ impl RecordSubscriber {
             if let Some((full, sent)) = self.full.take() {
                 return Ok(self.part(full, sent));
             }
-            // What comes after this look wakes the wait below.
+            // Any change after this line wakes the wait below.
             self.newest.mark_unchanged();
             let entries = match self.position {
                 Revision::ZERO => None,
@@ -155,7 +155,7 @@ impl RecordSubscriber {
             self.position = entry.revision;
         }
         update.revision = self.position.0;
-        // Nothing to say, unless so much passed by that the caller could not go on from its last update.
+        // An empty update is sent only after many skipped entries, so the caller can still resume at its last revision.
         let silent = update.changes.is_empty() && entries.len() < UPDATE_ENTRIES_MAX;
         (!silent).then_some(update)
     }
@@ -175,15 +175,15 @@ fn stopping() -> Status {
 
 type Next = Pin<Box<dyn Future<Output = (RecordSubscriber, Result<RecordsUpdate, Status>)> + Send>>;
 
-/// The updates of one subscriber, made when they are asked for.
+/// The stream of updates of one subscriber. Each is built when it is polled.
 pub struct Updates {
-    /// None after the last one.
+    /// The future of the next update. None once the stream has ended.
     next: Option<Next>,
     stop: CancellationToken,
 }
 
 impl Updates {
-    /// All that the reader finds, until `stop`.
+    /// Streams the reader's updates until `stop`.
     pub fn new(reader: RecordSubscriber, stop: CancellationToken) -> Self {
         let next = Some(next_of(reader, stop.clone()));
         Self { next, stop }

@@ -34,13 +34,13 @@ use crate::api::{
     write::{CONFLICTS_MAX, write},
 };
 
-/// One router.
+/// Handles the SQL users' requests of one router.
 pub(super) struct SqlUserRequests {
     pub service: AgentServices,
     pub peer: Peer,
-    /// The number of its stream.
+    /// The number of the router's stream.
     pub link: u64,
-    /// The names in its users file, as of the last time that it was asked.
+    /// The cached names from the router's users file.
     pub file_users: Mutex<Vec<String>>,
 }
 
@@ -85,7 +85,7 @@ impl SqlUserRequests {
                 return Ok(self.service.routers.relay(self.link, question).await);
             }
             Some(what) => what,
-            // A newer router's, which has to find that nothing was done.
+            // An unknown request from a newer router. The empty answer tells it that nothing was done.
             None => return Ok(SessionAnswers::default()),
         };
         let (user, audit) = (question.user.parse::<UserName>().ok(), audit_of(&what));
@@ -143,7 +143,7 @@ impl SqlUserRequests {
         }
     }
 
-    /// As in the routers, a record counts more than an entry of the same name in the users file.
+    /// Looks up a user. As in the routers, a topology record overrides an entry of the same name in the users file.
     async fn find(&self, name: &UserName) -> Result<SqlUser, Status> {
         let wanted = name.clone();
         let look = move |core: &Core, _: &_| Some(core.state().users.get(&wanted)?.value.clone());
@@ -169,7 +169,7 @@ impl SqlUserRequests {
         }
     }
 
-    /// Routers of earlier releases answer this too.
+    /// Asks the router for the names in its users file. Routers of earlier releases support this too.
     async fn ask_for_file_users(&self) -> Result<Vec<String>, Status> {
         let what = What::Inspect(Inspect::default());
         let answer = self
@@ -191,7 +191,7 @@ impl SqlUserRequests {
             intent::alter_vschema(state, &name(&change.keyspace)?, asked, "", now)
         };
         let written = write_ahead(&self.service.node, String::new(), 0, build).await?;
-        // A router of an earlier release waits only a little longer than a second in all.
+        // The wait is short, because a router of an earlier release times out after little more than a second.
         let _ = timeout(
             ANSWER_TIME_MAX / 2,
             await_routers(&self.service.routers, written.revision),

@@ -1,7 +1,7 @@
 //! The fields of type `string` or `bytes` that a viewer may read. List a field only if it can never have an error
 //! message of MySQL, a value of a row, or the name of an SQL user.
 
-/// A message, and its fields. Findings and their headline are reworded before they are put into theirs.
+/// Pairs of a message and its visible fields. Findings and their headline are redacted before they are put into fields.
 pub(super) const SHOWN: &[(&str, &str)] = &[
     ("ActivityView", "silent"),
     ("AlterTable", "table"),

@@ -24,7 +24,7 @@ use super::{
 };
 
 const PACKAGE: &str = ".vitrail.v1.";
-/// Before each message of gRPC: a flag for compression, which is never on here, and the length.
+/// The prefix of each gRPC message: a compression flag, which is never set here, and the length.
 const PREFIX_BYTES: usize = 5;
 
 pub(super) enum Rule {
@@ -36,9 +36,9 @@ pub(super) enum Rule {
 
 #[derive(Default)]
 pub(super) struct Schema {
-    /// By the name of a message, then by the number of a field.
+    /// The rule for each field, by message name and field number.
     pub messages: BTreeMap<String, BTreeMap<u32, Rule>>,
-    /// The message with which each method answers.
+    /// The response type of each method.
     pub answers: BTreeMap<String, String>,
 }
 
@@ -95,13 +95,13 @@ impl Schema {
     }
 }
 
-/// Records are found by their keys, and the key of a user is its name. So they are left out.
+/// Whether the message is a user's record. Those are left out, because their key is the user's name.
 fn is_left_out(name: &str, bytes: &[u8]) -> bool {
     let key = || wire::Record::decode(bytes).ok()?.key?.key;
     name == "Record" && matches!(key(), Some(Key::User(_)) | None)
 }
 
-/// None if the bytes are not such a message.
+/// Redacts an encoded message of the type `name`. None if it cannot be decoded.
 fn rewrite(name: &str, mut bytes: &[u8]) -> Option<Vec<u8>> {
     if name == "AuditEvent" {
         let event = wire::AuditEvent::decode(bytes).ok()?.into();
@@ -157,7 +157,7 @@ pub fn body(method: &str, inner: Body) -> Body {
 struct Rewritten {
     name: &'static str,
     inner: Body,
-    /// The beginning of a message whose end has not come yet.
+    /// The bytes of a message that is not complete yet.
     pending: Vec<u8>,
 }
 
@@ -202,7 +202,7 @@ impl http_body::Body for Rewritten {
         }))
     }
 
-    /// An error has its status in the headers, which must end the stream.
+    /// Forwarded, because an error has its status in the headers, and those must end the stream.
     fn is_end_stream(&self) -> bool {
         self.inner.is_end_stream()
     }

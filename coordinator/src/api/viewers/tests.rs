@@ -1,4 +1,4 @@
-//! Messages, findings, events and statements with a secret in each place where one can be.
+//! Tests that secrets are hidden from viewers, wherever they occur in messages, findings, events and statements.
 
 use axum::body::{Body, Bytes, to_bytes};
 use prost::Message as _;
@@ -19,7 +19,7 @@ use crate::api::roles::{Right, TABLE};
 const SECRET: &str = "secret";
 
 #[test]
-fn every_listed_field_exists_and_every_read_has_a_known_answer() {
+fn every_listed_field_exists_and_every_read_method_has_a_known_response_type() {
     let files = prost_types::FileDescriptorSet::decode(wire::FILE_DESCRIPTOR_SET).unwrap();
     let all = Vec::from_iter(files.file.iter().flat_map(|it| &it.message_type));
     for (name, fields) in SHOWN.iter().chain(STATEMENTS) {
@@ -40,7 +40,7 @@ fn every_listed_field_exists_and_every_read_has_a_known_answer() {
 }
 
 #[test]
-fn a_field_that_nobody_has_listed_is_hidden() {
+fn an_unlisted_field_is_hidden() {
     assert!(matches!(
         SCHEMA.messages["ReadLostResponse"][&1],
         Rule::Hide
@@ -52,7 +52,7 @@ fn a_field_that_nobody_has_listed_is_hidden() {
 }
 
 #[test]
-fn a_report_keeps_its_figures_and_loses_its_errors() {
+fn a_viewer_sees_the_numbers_of_a_report_but_not_its_error_texts() {
     let tablet = |text: &str| wire::TabletView {
         role: "replica".to_owned(),
         report: Some(wire::Report {
@@ -79,7 +79,7 @@ fn a_report_keeps_its_figures_and_loses_its_errors() {
 }
 
 #[tokio::test]
-async fn a_watch_is_rewritten_however_its_bytes_are_split() {
+async fn a_watch_stream_is_redacted_however_its_bytes_are_split() {
     use wire::{record_key::Key, record_value::Value};
     let record = |key, value| {
         let record = wire::Record {
@@ -127,7 +127,7 @@ async fn a_watch_is_rewritten_however_its_bytes_are_split() {
 }
 
 #[test]
-fn findings_say_what_is_wrong_and_quote_nothing() {
+fn a_viewer_sees_findings_without_quoted_errors() {
     for (id, sentence, expected) in [
         (
             FindingId::DiskFull,
@@ -164,7 +164,7 @@ fn findings_say_what_is_wrong_and_quote_nothing() {
 }
 
 #[test]
-fn events_name_operators_but_no_user_and_no_value() {
+fn a_viewer_sees_operators_in_events_but_no_sql_users_or_values() {
     for (kind, subject, message) in [
         (
             EventKind::UserCreated.word(),
@@ -218,7 +218,7 @@ fn events_name_operators_but_no_user_and_no_value() {
 }
 
 #[test]
-fn statements_lose_literals_comments_and_accounts() {
+fn a_viewer_sees_statements_without_literals_comments_or_accounts() {
     for (sql, expected) in [
         (
             "SELECT user FROM `t` WHERE a = ?",

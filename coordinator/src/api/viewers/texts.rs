@@ -33,7 +33,7 @@ pub fn finding(finding: &Finding) -> Finding {
         | ReplicationStopped | RestoreGap | RowsHidden | WritesWait => {
             (up_to(sentence, ": "), next_step)
         }
-        // Their next steps name the user who holds a lock.
+        // The next steps of these two findings name the user who holds a lock.
         Lag => (sentence.clone(), ASK_AN_OPERATOR),
         LockWait => (up_to(sentence, "; "), ASK_AN_OPERATOR),
         #[allow(
@@ -52,7 +52,7 @@ pub fn finding(finding: &Finding) -> Finding {
     }
 }
 
-/// Their messages quote no row and name no SQL user.
+/// The events whose messages quote no row and name no SQL user.
 const HARMLESS_EVENTS: &[EventKind] = &[
     EventKind::AckerAdded,
     EventKind::AckerRemoved,
@@ -122,7 +122,8 @@ const HARMLESS_EVENTS: &[EventKind] = &[
     EventKind::WorkflowSwitched,
 ];
 
-/// Events of earlier releases are stored too, so a rule must hold for every wording that a kind has ever had.
+/// The part of an event's message that a viewer may see. Events of earlier releases are stored too, so each rule must
+/// hold for every past wording.
 fn event_message(event: &AuditEvent) -> Option<String> {
     use EventKind::*;
     let message = &event.message;
@@ -146,7 +147,7 @@ fn event_message(event: &AuditEvent) -> Option<String> {
         | SwitchoverTakenBack
         | WorkflowChanged
         | WorkflowStopped => Some(up_to(message, ": ")),
-        // By SQL, they name the user.
+        // When caused by SQL, these events have another wording, which names the user.
         KeyspaceCreated | KeyspaceDeleted if message.starts_with("keyspace ") => {
             Some(message.clone())
         }
@@ -185,7 +186,7 @@ pub fn event(event: &AuditEvent) -> AuditEvent {
     }
 }
 
-/// Without literals and comments. It ends where the name of an account may follow, since that needs no quotes.
+/// The statement without literals and comments. It is cut where an account name may follow, since that needs no quotes.
 pub fn statement(sql: &str) -> String {
     let (bytes, mut shown, mut before) = (sql.as_bytes(), String::new(), &b""[..]);
     let is_among = |word: &[u8], words: &str| {

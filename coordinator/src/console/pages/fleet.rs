@@ -73,7 +73,7 @@ pub fn page(view: &View<'_>) -> Page {
     }
 }
 
-/// The title, and the line below it.
+/// The page's title, which says whether applications are affected, and the summary line below it.
 fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
     let (problem, activity) = (headline(view.found.findings.first()), view.activity);
     let mut tablets = view.state().tablets.values().map(|it| &it.value);
@@ -128,7 +128,7 @@ fn applications(view: &View<'_>, impacts: &[Impact<'_>]) -> Markup {
     })
 }
 
-/// Of all routers together.
+/// The load graphs for all routers together.
 pub fn load_graphs(view: &View<'_>) -> Markup {
     let (history, load) = (view.history, view.activity.load);
     graphs(&[

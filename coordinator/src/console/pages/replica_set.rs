@@ -20,7 +20,7 @@ use crate::console::{
     view::{Page, View},
 };
 
-/// Of the picture of a change of primary.
+/// The width of the bar that shows the phases of a change of primary.
 const BAR_WIDTH: u64 = 240;
 
 pub fn page(view: &View<'_>, name: &ReplicaSetName) -> Option<Page> {
@@ -81,7 +81,7 @@ fn said(event: &AuditEvent, name: EvidenceName) -> Option<u64> {
         .ok()
 }
 
-/// How long each phase took until the present epoch was open.
+/// How long each phase of the last change of primary took.
 fn last_change(view: &View<'_>, set: &ReplicaSet, subject: &str) -> Markup {
     let own = view
         .state()

@@ -10,11 +10,11 @@ use crate::console::{
     view::{Page, View},
 };
 
-/// A longer chain is not indented further.
+/// The deepest indentation in the tree of lock waits.
 const DEPTH_MAX: usize = 3;
 const COLUMNS: &str = "User|Client|Router|Transaction|Keeps a connection for|Activity|Change";
 
-/// How a form names a session.
+/// The id by which a form refers to a session.
 pub fn key(session: &BusySession) -> String {
     format!("{}-{}", session.link, session.id)
 }
@@ -40,7 +40,7 @@ fn wait_tree(sessions: &[BusySession]) -> Vec<(usize, &BusySession)> {
         .filter(|it| is_in_tree(it))
         .partition(|it| it.blocked_by.is_none());
     let (mut tree, mut seen) = (Vec::new(), BTreeSet::new());
-    // The others are left over if they wait in a circle, or for a session that is not listed.
+    // Sessions that no root leads to wait in a cycle, or for a session that is not listed.
     let mut open = Vec::from_iter(roots.into_iter().chain(others).rev().map(|it| (0, it)));
     while let Some((depth, session)) = open.pop() {
         if seen.insert((session.link, session.id)) {
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiters_stand_below_their_blocker_and_a_circle_ends() {
+    fn waiters_are_listed_below_their_blocker_and_cycles_terminate() {
         let session = |(id, before): (u32, Option<u32>)| BusySession {
             id,
             blocks: u32::from(id == 1),

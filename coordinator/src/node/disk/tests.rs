@@ -115,7 +115,7 @@ async fn a_full_disk_loses_nothing_and_recovers() {
         matches!(told, DiskEvent::Space(Space::Full { .. })),
         "{told:?}"
     );
-    // Others wait behind it, as many as may.
+    // Later batches queue behind the blocked one, up to the limit.
     assert!(disk.write(3, entry(3)));
     assert_eq!(inner.load().unwrap().last_index(), 1);
     let free = |free_bytes| {
@@ -155,7 +155,7 @@ async fn a_member_with_a_full_disk_can_be_stopped() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_after_a_full_disk_is_no_success() {
+async fn data_that_is_missing_after_a_full_disk_is_an_error() {
     let (disc, inner) = (Arc::<Disc>::default(), MemoryStorage::default());
     disc.full.store(true, Ordering::SeqCst);
     let (mut disk, thread) = start(&disc, &inner);
@@ -168,18 +168,18 @@ async fn what_is_not_there_after_a_full_disk_is_no_success() {
 }
 
 #[tokio::test]
-async fn an_idle_disk_is_tried_and_answers_in_turn() {
+async fn an_idle_disk_is_probed_on_request_and_answers_in_order() {
     let (disc, inner) = (Arc::<Disc>::default(), MemoryStorage::default());
     let (mut disk, thread) = start(&disc, &inner);
     let probes = || disc.probes.load(Ordering::SeqCst);
-    // What waits behind other batches with nothing to write costs nothing.
+    // An empty batch is confirmed without touching the disk.
     assert!(disk.write(1, Batch::default()));
     assert!(matches!(next(&mut disk).await, DiskEvent::Written(1)));
     assert_eq!(probes(), 0);
     assert!(disk.probe(2));
     assert!(matches!(next(&mut disk).await, DiskEvent::Written(2)));
     assert_eq!(probes(), 1);
-    // No space is told by those who need some; a disk that fails is told at once.
+    // A probe does not report a full disk, which is left to real writes. It reports an I/O error at once.
     disc.full.store(true, Ordering::SeqCst);
     assert!(disk.probe(3));
     assert!(matches!(next(&mut disk).await, DiskEvent::Written(3)));

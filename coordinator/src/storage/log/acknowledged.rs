@@ -10,11 +10,11 @@ use super::super::files::{Folder, LogFile};
 
 pub(super) const FILE: &str = "acknowledged";
 const MAGIC: [u8; 4] = *b"VtA2";
-/// magic, checksum, sequence, segment, last entry.
+/// The size of a slot: magic, checksum, sequence, segment and last entry.
 const SLOT_BYTES: usize = 32;
 const SLOTS: usize = 2;
 
-/// What is on disk for certain.
+/// The position up to which the log is known to be durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reached {
     pub(super) sequence: u64,
@@ -26,7 +26,7 @@ pub(super) struct Acknowledged {
     file: Box<dyn LogFile>,
     /// Mixed into the checksums, so that the file of another directory is not taken for this one's.
     salt: u32,
-    /// What was found or written last.
+    /// The position that was last read or written.
     reached: Reached,
     unsynced: bool,
 }
@@ -46,7 +46,7 @@ impl Acknowledged {
         Ok(acknowledged)
     }
 
-    /// The file and the higher of its slots; none if no slot can be read.
+    /// Opens the file, and returns the higher position of its two slots. None if neither is readable.
     pub(super) fn open(
         folder: &dyn Folder,
         directory_id: &str,
@@ -71,7 +71,7 @@ impl Acknowledged {
         self.write(reached, reached.sequence)
     }
 
-    /// Writes what stands in one of the slots to it again, and flushes that.
+    /// Rewrites one slot with the current position, and flushes it.
     pub(super) fn write_again(&mut self) -> io::Result<()> {
         self.write(self.reached, self.reached.sequence)?;
         self.sync()
@@ -90,7 +90,7 @@ impl Acknowledged {
         self.file.write_at(&slot, offset)
     }
 
-    /// Flushes it, if there is something to flush.
+    /// Flushes the file if it has unsynced writes.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.unsynced {
             self.file.sync()?;

@@ -17,7 +17,7 @@ use super::{
 };
 
 impl Log {
-    /// The log and the entries in force. `passed`: what an earlier opening had reached, and this one must have too.
+    /// Opens the log and returns it with its live entries. It must contain `passed`, a record from an earlier opening.
     pub(in crate::storage) fn open(
         folder: Box<dyn Folder>,
         directory_id: &str,
@@ -54,8 +54,8 @@ impl Log {
             let zeros = vec![0; last.bytes.len() - at];
             active.file.write_at(&zeros, active.at)?;
         }
-        // What an ended process wrote last may not be on disk yet, and counts from now on. Where its sync has failed, the system takes for
-        // written what it only remembers: so it is written again.
+        // The previous process's last write may not be on disk yet, but counts from now on. It is rewritten, because
+        // after a failed sync the kernel treats cached pages as written.
         active.file.write_at(&last.bytes[..at], 0)?;
         active.file.sync()?;
         remove_leftovers(folder.as_ref(), *numbers.start())?;
@@ -88,7 +88,7 @@ fn read_acknowledged(
     }
 }
 
-/// The numbers of the newest segments without a gap: what is before a gap was on its way out.
+/// The numbers of the newest consecutive segments. Those before a gap were being deleted.
 fn newest_run(
     folder: &dyn Folder,
     reached: Reached,
@@ -132,7 +132,7 @@ fn check_end(last: &Segment, reached: Reached, passed: Option<Link>) -> Result<(
     Ok(())
 }
 
-/// Puts segments together. One is held back until the next one says where it must end.
+/// Replays segments in order. Each is held back until the next one's header shows where it must end.
 #[derive(Default)]
 struct SegmentReader {
     replay: Replay,
@@ -165,7 +165,7 @@ impl SegmentReader {
         Ok(())
     }
 
-    /// Returns the last entry that stands in it.
+    /// Replays a segment, and returns the index of its last entry.
     fn replay_segment(&mut self, segment: &mut Segment) -> Result<u64, LogError> {
         let file = segment::name(segment.head.number);
         let damaged = |what| LogError::damaged(&file, what);
@@ -186,7 +186,7 @@ impl SegmentReader {
     }
 }
 
-/// Removes what is neither a segment in use nor known.
+/// Removes all files except the segments in use and the file with the acknowledged position.
 fn remove_leftovers(folder: &dyn Folder, first: u64) -> io::Result<()> {
     for name in folder.names()? {
         let in_use = segment::number(&name).is_some_and(|number| number >= first);

@@ -18,31 +18,31 @@ use super::{super::files::LogFile, *};
 
 const SECTOR: usize = 512;
 const DIRECTORY: &str = "0123456789abcdef";
-/// So small that a short life has many of them.
+/// Segment sizes so small that a short test fills many segments.
 const SMALL: Sizes = Sizes {
     segment_bytes: 4_096,
     growth_bytes: 1_024,
     first_bytes: 600,
 };
-/// Different choices of what survives, for each power failure.
+/// How many random choices of the surviving data are tried for each power failure.
 const CHOICES: u64 = 6;
 
 #[derive(Clone, Debug)]
 enum FileOperation {
     Write(usize, u64, Vec<u8>),
     SyncFile(usize),
-    /// What became of the names.
+    /// The file names after a creation, rename or removal.
     Names(BTreeMap<String, usize>),
     SyncNames,
 }
 
-/// Everything that was done, and what everybody sees who does not lose power.
+/// All recorded file operations, and the resulting files if there is no power failure.
 #[derive(Default)]
 struct World {
     steps: Vec<FileOperation>,
     files: Vec<Vec<u8>>,
     names: BTreeMap<String, usize>,
-    /// Steps that still find space; after them, half of one write and no more.
+    /// How many more operations succeed before the disk is full. Then half of one write succeeds, and nothing more.
     space: Option<u64>,
 }
 
@@ -158,7 +158,7 @@ impl LogFile for RecordedFile {
     }
 }
 
-/// Draws that replay.
+/// A deterministic random number generator.
 struct Draws(u64);
 
 impl Draws {
@@ -171,7 +171,7 @@ impl Draws {
     }
 }
 
-/// What a disk holds after the power failed behind these steps.
+/// The disk's contents if the power fails after these operations.
 fn after_power_failure(steps: &[FileOperation], draws: &mut Draws) -> Recorder {
     let synced_later = |at: usize, file: usize| {
         let later = steps[at..].iter();
@@ -201,7 +201,7 @@ fn after_power_failure(steps: &[FileOperation], draws: &mut Draws) -> Recorder {
                     from = to;
                 }
             }
-            // Names reach the disk in order, as far as they do.
+            // Changes of file names reach the disk in order, up to a random point.
             FileOperation::Names(names) => {
                 let synced = names_synced.is_some_and(|last| at < last);
                 names_end |= !synced && draws.below(2) == 0;
@@ -222,7 +222,7 @@ fn after_power_failure(steps: &[FileOperation], draws: &mut Draws) -> Recorder {
 /// What a log holds.
 type Held = (Situation, Vec<RaftEntry>);
 
-/// Records as they come in a life, each with its entries: growing, replacing tails, cutting the log, starting anew.
+/// A typical sequence of records with their entries: appends, replaced tails, compactions and resets.
 fn life() -> Vec<(LogRecord, Vec<RaftEntry>)> {
     let entry = |index: u64, term: u64| RaftEntry {
         index,
@@ -250,7 +250,7 @@ fn life() -> Vec<(LogRecord, Vec<RaftEntry>)> {
             start = last;
             record.start = position(start);
         }
-        // Now and then another leader replaces the last two.
+        // Occasionally a new leader replaces the last two entries.
         let back = if turn % 7 == 0 { 2 } else { 0 };
         let first = last.saturating_sub(back).max(start) + 1;
         let count = if turn % 5 == 0 { 0 } else { 1 + draws.below(4) };
@@ -287,11 +287,11 @@ fn new_log(folder: &Recorder) -> Log {
 }
 
 #[test]
-fn what_was_acknowledged_survives_every_power_failure() {
+fn acknowledged_records_survive_every_power_failure() {
     let folder = Recorder::default();
     let mut log = new_log(&folder);
     let steps = || folder.0.lock().unwrap().steps.len();
-    // What is held after each record, with the steps after which it was begun and acknowledged.
+    // The log's contents after each record, with the steps at which its write began and was acknowledged.
     let mut history = vec![(0, steps(), Held::default())];
     for (turn, (record, entries)) in life().iter().enumerate() {
         let held = hold(&history.last().unwrap().2, record, entries);
@@ -324,7 +324,7 @@ fn what_was_acknowledged_survives_every_power_failure() {
                 expected.iter().any(|(.., h)| *h == held),
                 "cut {cut}, choice {choice}: neither {acknowledged} nor {begun}"
             );
-            // Trying the disk claims nothing that another power failure could take away.
+            // A probe does one write and one sync, and records nothing that another power failure could lose.
             let taken_over = disk.0.lock().unwrap().steps.len();
             log.probe().unwrap();
             let done = disk.0.lock().unwrap().steps[taken_over..].to_vec();
@@ -334,7 +334,7 @@ fn what_was_acknowledged_survives_every_power_failure() {
             ));
             let again = open(&disk, None).unwrap().1;
             assert!(again == held, "cut {cut}, choice {choice}");
-            // It goes on from there, and the next opening finds that.
+            // The recovered log accepts a new record, which the next opening finds.
             let record = LogRecord::default();
             let index = held.0.last_index + 1;
             let entries = [RaftEntry {
@@ -366,14 +366,14 @@ fn a_disk_that_is_full_at_any_step_loses_nothing() {
             while let Err(error) = log.append(record, entries) {
                 assert_eq!(error.kind(), io::ErrorKind::StorageFull);
                 was_full = true;
-                // Others see the state before or after, nothing else.
+                // Reopening finds the state before or after the failed write, and nothing else.
                 folder.0.lock().unwrap().space = None;
                 let (again, found) = open(&folder, Some(log.link())).unwrap();
                 assert!(found == held || found == next, "space {space}");
                 log = again;
             }
             held = next;
-            // Cleaning up may find no space either, and is done later.
+            // The cleanup may also fail for lack of space, and is then done later.
             log.drop_oldest().ok();
         }
         folder.0.lock().unwrap().space = None;
@@ -386,7 +386,7 @@ fn a_disk_that_is_full_at_any_step_loses_nothing() {
 }
 
 #[test]
-fn another_log_than_the_one_that_was_written_is_refused() {
+fn a_reopened_log_with_a_different_checksum_is_refused() {
     let folder = Recorder::default();
     let mut log = new_log(&folder);
     let (record, entries) = life().remove(0);

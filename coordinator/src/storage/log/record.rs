@@ -6,14 +6,13 @@
 
 use crc32fast::Hasher;
 
-/// magic, length, checksum, checksum of the record before, sequence.
+/// The size of the header: magic, length, checksum, the previous record's checksum, and sequence number.
 const HEADER_BYTES: usize = 24;
 const ALIGNMENT: usize = 8;
 
-/// What a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The first one of a segment. Its sequence number is that of the last batch before it.
+    /// The first record of a segment. Its sequence number is that of the last batch before it.
     Head,
     Batch,
 }
@@ -27,20 +26,20 @@ impl Kind {
     }
 }
 
-/// Where the chain of records has come to.
+/// A position in the chain of records: a record's sequence number and checksum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::storage) struct Link {
     pub(super) sequence: u64,
     pub(super) checksum: u32,
 }
 
-/// A record whose own checksum is right.
+/// A record whose own checksum is valid.
 pub(super) struct Record<'a> {
     pub(super) link: Link,
     /// The checksum of the record before it.
     pub(super) previous: u32,
     pub(super) content: &'a [u8],
-    /// Where the next one would begin.
+    /// The offset at which the next record would begin.
     pub(super) end: usize,
 }
 
@@ -55,7 +54,7 @@ pub(super) fn write(
     buffer.clear();
     buffer.resize(HEADER_BYTES, 0);
     fill(buffer);
-    // A batch beyond 4 GiB cannot be: entries and snapshots are bounded far below.
+    // A batch cannot exceed 4 GiB: the limits of entries and snapshots are far lower.
     let length = u32::try_from(buffer.len() - HEADER_BYTES).unwrap_or(u32::MAX);
     buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
     buffer[0..4].copy_from_slice(&kind.magic());
@@ -67,7 +66,7 @@ pub(super) fn write(
     Link { sequence, checksum }
 }
 
-/// The record at that place, or why there is none.
+/// Reads the record at offset `at`, or returns why there is no valid one.
 pub(super) fn read(bytes: &[u8], at: usize, kind: Kind) -> Result<Record<'_>, &'static str> {
     let bytes = bytes.get(at..).unwrap_or_default();
     let header = bytes.get(..HEADER_BYTES).ok_or("the file ends")?;
@@ -101,15 +100,15 @@ pub(super) fn read(bytes: &[u8], at: usize, kind: Kind) -> Result<Record<'_>, &'
     })
 }
 
-/// Where behind `from` a whole batch with a higher sequence number stands. One that was torn is the last of all: if others
-/// follow, what is missing was acknowledged.
+/// The offset of a valid batch after `from` with a higher sequence number. A torn batch is always the last one, so a
+/// later batch means that acknowledged data is missing.
 pub(super) fn find_later(bytes: &[u8], from: usize, sequence: u64) -> Option<usize> {
     (from.next_multiple_of(ALIGNMENT)..bytes.len())
         .step_by(ALIGNMENT)
         .find(|at| read(bytes, *at, Kind::Batch).is_ok_and(|r| r.link.sequence > sequence))
 }
 
-/// Over everything but itself.
+/// The checksum of a record, excluding its checksum field.
 fn checksum(record: &[u8]) -> u32 {
     let mut hasher = Hasher::new();
     hasher.update(&record[0..8]);
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_record_is_found_behind_nonsense() {
+    fn a_later_record_is_found_after_garbage() {
         let mut later = Vec::new();
         write(&mut later, Kind::Batch, 0, 9, |b| b.extend([1; 50]));
         let bytes = [vec![0xee; 64], later].concat();

@@ -3,7 +3,7 @@
 use vt_coordinator_core::consensus::peer::LogStart;
 use vt_proto::wire::{LogPosition, LogRecord, RaftEntry, RaftHardState, SegmentHead, SnapshotName};
 
-/// Everything that a log holds apart from entries.
+/// The log's state apart from its entries.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::storage) struct Situation {
     pub(in crate::storage) hard_state: RaftHardState,
@@ -22,7 +22,7 @@ impl Situation {
         }
     }
 
-    /// What stands after the record with these entries.
+    /// The state after applying this record and its entries.
     pub(super) fn after(&self, record: &LogRecord, entries: &[RaftEntry]) -> Self {
         let start = record.start.map_or(self.start, from_position);
         let last_index = if record.reset { 0 } else { self.last_index };
@@ -36,7 +36,7 @@ impl Situation {
     }
 }
 
-/// Puts a log together.
+/// Rebuilds the log's state and entries from its records.
 #[derive(Default)]
 pub(super) struct Replay {
     pub(super) situation: Situation,
@@ -44,7 +44,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Begins a segment, the first one or a later one.
+    /// Begins a segment. The header of any but the first must match the state so far.
     pub(super) fn begin(&mut self, head: &SegmentHead, is_first: bool) -> Result<(), String> {
         let situation = Situation::of_head(head);
         if !is_first && situation != self.situation {
@@ -76,7 +76,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The entries in force, without a gap, or which one is missing.
+    /// Returns the state and the live entries, or the index of the first missing entry.
     pub(super) fn finish(mut self) -> Result<(Situation, Vec<RaftEntry>), u64> {
         let start = self.situation.start.index;
         let gone = self.entries.partition_point(|e| e.index <= start);

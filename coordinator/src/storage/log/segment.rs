@@ -8,7 +8,7 @@ use super::{
     record::{self, Kind, Link},
 };
 
-/// The layout of records and heads that this version writes and understands.
+/// The version of the record and header layout that this release reads and writes.
 pub(in crate::storage) const FORMAT: u32 = 2;
 const SUFFIX: &str = ".log";
 
@@ -28,15 +28,15 @@ pub(super) struct Batch {
     end: usize,
 }
 
-/// What was read of one.
+/// The contents of a segment file.
 pub(super) struct Segment {
     pub(super) head: SegmentHead,
-    /// The end of the segment before it.
+    /// The link at the end of the previous segment.
     pub(super) before: Link,
     head_link: Link,
     head_end: usize,
     pub(super) batches: Vec<Batch>,
-    /// Why there is none behind the last one.
+    /// The reason why reading stopped after the last valid record.
     pub(super) broken: &'static str,
     pub(super) bytes: Vec<u8>,
 }
@@ -93,18 +93,18 @@ impl Segment {
         Ok(segment)
     }
 
-    /// The last link, and where the next record goes.
+    /// The last record's link, and the offset of the next record.
     pub(super) fn end(&self) -> (Link, usize) {
         let last = self.batches.last();
         last.map_or((self.head_link, self.head_end), |b| (b.link, b.end))
     }
 
-    /// The chain runs through that link, here or at its beginning.
+    /// Whether `link` is in this segment, or directly before it.
     pub(super) fn passes(&self, link: Link) -> bool {
         self.before == link || self.head_link == link || self.batches.iter().any(|b| b.link == link)
     }
 
-    /// Forgets what stands behind that sequence number: it was never acknowledged, and the next segment continues before it.
+    /// Drops the records after this sequence number. They were never acknowledged, and the next segment omits them.
     pub(super) fn cut_after(&mut self, sequence: u64) {
         while self
             .batches

@@ -17,23 +17,23 @@ use crate::panics::SLED_THREAD;
 
 /// How long sled may take for one call; a large snapshot takes a second or two on a slow disk.
 const CALL_MAX: Duration = Duration::from_secs(60);
-/// How long closing it may delay the end of the process.
+/// How long closing sled may delay the end of the process.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce(&mut Option<Tree>) + Send>;
 
-/// sled on its thread, which ends with this.
+/// A handle to sled's thread, which ends when this is dropped.
 pub(in crate::storage) struct Contained {
     path: PathBuf,
     jobs: Option<Sender<Job>>,
     ended: Receiver<()>,
 }
 
-/// A call whose answer is not there yet.
+/// A call to sled that is still running.
 pub(in crate::storage) struct Running<R>(Receiver<Result<R, SledError>>);
 
 impl<R> Running<R> {
-    /// The answer, if it is there.
+    /// The result, if the call has finished.
     pub(in crate::storage) fn poll(&self) -> Option<Result<R, SledError>> {
         match self.0.try_recv() {
             Ok(answer) => Some(answer),
@@ -77,8 +77,8 @@ impl Contained {
         Ok(contained)
     }
 
-    /// Begins a call; calls are served one after the other. An error of the disk closes sled, which remembers it for ever
-    /// otherwise: the next call opens it anew.
+    /// Starts a call; calls run one at a time. After a disk error sled is closed, because it would otherwise keep
+    /// failing, and the next call reopens it.
     pub(in crate::storage) fn begin<R: Send + 'static>(
         &self,
         call: impl FnOnce(&Tree) -> Result<R, SledError> + Send + 'static,
@@ -98,11 +98,11 @@ impl Contained {
                 let closed = catch_unwind(AssertUnwindSafe(|| drop(tree.take())));
                 drop(closed);
             }
-            // Who asked may have gone.
+            // The caller may have gone.
             drop(answer.send(outcome));
         };
         if let Some(jobs) = &self.jobs {
-            // A thread that has ended shows in the answer.
+            // If the thread has ended, the caller gets an error when it waits for the result.
             drop(jobs.send(Box::new(job)));
         }
         Running(running)
@@ -159,12 +159,12 @@ mod tests {
             matches!(&outcome, Err(SledError::Damaged(what)) if what == "sled gave up: on purpose"),
             "{outcome:?}"
         );
-        // It is opened anew.
+        // The next call reopens sled.
         assert!(sled.call(|tree| tree.label()).is_ok());
     }
 
     #[test]
-    fn a_panic_of_sled_is_an_error_also_where_panics_end_the_process() {
+    fn a_panic_in_sled_is_an_error_even_with_the_aborting_panic_hook() {
         let name = "storage::sled::contained::tests::panics_in_sled";
         let status = Command::new(env::current_exe().unwrap())
             .args(["--exact", name, "--ignored"])

@@ -13,7 +13,7 @@ const KEY_SNAPSHOT: &[u8] = b"snapshot";
 const ENTRY: &[u8] = b"entry/";
 
 impl Tree {
-    /// Everything that was persisted.
+    /// Reads everything that was stored in format 1.
     pub(in crate::storage) fn read_format_1(&self) -> Result<Stored, SledError> {
         let start = self.read_start()?;
         Ok(Stored {
@@ -26,13 +26,14 @@ impl Tree {
         })
     }
 
-    /// Removes all of it.
+    /// Removes all data of format 1.
     pub(in crate::storage) fn remove_format_1(&self) -> Result<(), SledError> {
         let mut batch = ::sled::Batch::default();
         for prefix in [KEY_MEMBERS, KEY_HARD_STATE, KEY_START, KEY_SNAPSHOT, ENTRY] {
             for key in self.tree.scan_prefix(prefix).keys() {
                 let key = key?;
-                // "member" is no prefix of these, but "start" must not take what only begins so.
+                // The label's key "member" matches none of these prefixes. No key that must stay may begin with
+                // "start".
                 batch.remove(key);
             }
         }
@@ -82,7 +83,7 @@ impl Tree {
 
 #[cfg(test)]
 impl Tree {
-    /// A directory as format 1 left it.
+    /// Writes a directory in format 1, for tests.
     pub(in crate::storage) fn write_format_1(
         &self,
         member: &str,

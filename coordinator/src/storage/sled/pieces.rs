@@ -12,7 +12,7 @@ const NUMBER_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 8;
 
-/// Only damage is found here; what fails in sled itself is passed on.
+/// This module only detects damage; sled's own errors are passed on.
 type SledResult<T> = Result<T, SledError>;
 
 /// Changes that are to be applied together.
@@ -22,14 +22,14 @@ pub(super) struct Pieces {
 }
 
 impl Pieces {
-    /// Adds the value under the key. Pieces that are there already beyond the new ones stay: see [`Pieces::remove`].
+    /// Adds a value to the batch. Surplus pieces of an older, longer value stay: see [`Pieces::remove`].
     pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
         for (key, piece) in cut(key, value) {
             self.batch.insert(key, piece);
         }
     }
 
-    /// Adds the removal of all pieces that are there under the key. What is put later in the same batch stays.
+    /// Adds the removal of all stored pieces of a key. A later `put` in the same batch still takes effect.
     pub(super) fn remove(&mut self, tree: &sled::Tree, key: &[u8]) -> Result<(), sled::Error> {
         for stored in tree.range(range(key)).keys() {
             self.batch.remove(stored?);
@@ -52,7 +52,7 @@ fn cut(key: &[u8], value: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     pieces
 }
 
-/// The value under the key, in several batches of about so many bytes.
+/// Splits the write of a value into batches of about `bytes` each.
 pub(super) fn in_slices(key: &[u8], value: &[u8], bytes: usize) -> Vec<sled::Batch> {
     let mut batches = Vec::new();
     let mut pieces = cut(key, value).into_iter().peekable();
@@ -85,7 +85,7 @@ pub(super) fn read_all(tree: &sled::Tree, prefix: &[u8], from: &[u8]) -> PieceRe
     }
 }
 
-/// Puts pieces together.
+/// Reassembles values from their pieces.
 pub(super) struct PieceReader {
     pieces: sled::Iter,
     key_bytes: usize,

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_know_the_commands() {
+    fn the_completion_script_contains_the_subcommands() {
         assert!(script(Shell::Bash).contains("switchover"));
     }
 

@@ -55,7 +55,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
             request.after = request.after.max(event.sequence);
             match global.output {
                 Format::Table => output::print_text(&event.text())?,
-                // A line each: the list never ends.
+                // One JSON object per line, because the output never ends.
                 Format::Json => output::print_text(&serde_json::to_string(event)?)?,
             }
         }

@@ -267,7 +267,7 @@ mod tests {
     use crate::views::tablet::tests::replica;
 
     #[test]
-    fn a_host_is_named_by_its_tablets_or_by_one_of_them() {
+    fn a_host_is_selected_by_its_name_or_by_the_alias_of_a_tablet() {
         let at = |alias: &str, host: &str| {
             let mut view = replica(alias);
             let mysql = view.tablet.as_mut().unwrap().mysql.as_mut().unwrap();

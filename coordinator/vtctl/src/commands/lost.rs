@@ -201,7 +201,7 @@ async fn forget(
     directory: String,
     gtids: String,
 ) -> Result<Forgotten, Failure> {
-    // `vtctl lost list` prints the whole path, and the GTIDs in short.
+    // Accepts the values as `vtctl lost list` prints them: the full path, and the abbreviated GTID set.
     let (directory, gtids) = match find(client, &tablet, Some(&directory)).await {
         Ok(kept) if gtids == crate::views::tablet::short_gtid(&kept.gtids) => {
             (name(&kept), kept.gtids)

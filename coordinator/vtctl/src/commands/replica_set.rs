@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_follow_the_record() {
+    fn the_outcome_of_a_switchover_is_derived_from_the_replica_sets_record() {
         use wire::phase::Phase;
         let stable = || Phase::Stable(wire::Stable {});
         let switching = Phase::Switching(wire::Switching {

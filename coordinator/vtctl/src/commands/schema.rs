@@ -285,7 +285,7 @@ impl Run<'_> {
             .switched
         {
             true => {
-                // The next statement could change the table so that it cannot be compared.
+                // Waits for the verification, as the next statement could change the table so it cannot be compared.
                 workflow::verified(&mut self.client, self.global, &id).await?;
                 output::note(&format!(
                     "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"

@@ -129,7 +129,7 @@ async fn list(keyspace: Option<String>, advises: bool, global: &Global) -> anyho
     if !advises {
         return output::print(global.output, &shards, |it| table(it));
     }
-    // Other keyspaces load the replica sets too.
+    // The shards of other keyspaces also put load on the replica sets.
     let all = fetch(String::new()).await?;
     let neighbours = Vec::from_iter(all.shards.into_iter().map(Shard::from));
     let advice = advise(&neighbours, &all.replica_sets, keyspace.as_deref());

@@ -76,7 +76,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
             Format::Json => outcomes.extend(outcome),
         }
     }
-    // The answers are here: a server that hangs on goodbye is no failure.
+    // All results have arrived, so a server that hangs on disconnect is not a failure.
     let _ = tokio::time::timeout(CONNECT_TIMEOUT, connection.disconnect()).await;
     match global.output {
         Format::Table => Ok(()),

@@ -170,7 +170,7 @@ async fn write(file: File, parts: &[(String, Source)], global: &Global) -> anyho
     let (mut progress, mut room) = (Progress::quietly(), BYTES_MAX);
     for (name, source) in parts {
         progress.count(name);
-        // What fails is news too.
+        // A failure is recorded in the bundle too.
         let files = fetch(source, global).await.unwrap_or_else(|error| {
             output::note(&format!("{name} is missing: {error:#}"));
             let name = if name.ends_with('/') {

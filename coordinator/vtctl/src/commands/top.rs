@@ -25,9 +25,9 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Of the one screen that a pipe gets.
+/// The size of the single screen that is printed when the output is not a terminal.
 const PLAIN_SIZE: (usize, usize) = (160, 60);
-/// Where a terminal does not know its own.
+/// The size to assume if the terminal does not report one.
 const USUAL_SIZE: (u16, u16) = (80, 24);
 const KEYS_MAX: usize = 64;
 
@@ -42,7 +42,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     })
 }
 
-/// What runs at all routers.
+/// Fetches the statements and sessions of all routers.
 pub async fn activity(client: &mut Client) -> Result<ActivityView, Failure> {
     let request = GetActivityRequest::default();
     client.call(request, OnCallClient::get_activity).await
@@ -69,7 +69,7 @@ async fn live(
     let mut terminated = signal(SignalKind::terminate())?;
     let _screen = Screen::take().context("cannot set up the terminal")?;
     let (mut keys, mut choices, mut trouble) = (keys(), Choices::default(), None);
-    // Beside the keys, so that `q` works while no coordinator answers.
+    // Polling runs concurrently with reading keys, so that `q` works while no coordinator answers.
     let (found, mut newest) = mpsc::channel(1);
     let mut looking = pin!(async {
         loop {
@@ -103,7 +103,7 @@ fn draw(cluster: &ClusterActivity, choices: &Choices, trouble: Option<&str>) -> 
         .ok()
         .filter(|(width, height)| *width.min(height) > 0);
     let (width, height) = size.unwrap_or(USUAL_SIZE);
-    // A line that fills the last column would lose its last character to the erasing behind it.
+    // The last column stays free: erasing to the end of a full line would erase its last character.
     let (width, height) = (usize::from(width) - 1, usize::from(height) - 1);
     let mut lines = cluster.lines(choices, (width, height));
     lines.resize(height, String::new());
@@ -116,13 +116,13 @@ fn draw(cluster: &ClusterActivity, choices: &Choices, trouble: Option<&str>) -> 
     out.flush()
 }
 
-/// What is typed. A thread of its own reads it, because the runtime would wait for such a read when it ends.
+/// The typed keys. A separate thread reads them, because the runtime would wait for a blocking read at shutdown.
 fn keys() -> mpsc::Receiver<char> {
     let (typed, keys) = mpsc::channel(KEYS_MAX);
     std::thread::spawn(move || {
         let mut bytes = [0; KEYS_MAX];
         while let Ok(count @ 1..) = io::stdin().read(&mut bytes) {
-            // Arrows and their kin come as Esc with more behind it.
+            // Arrow keys and similar keys arrive as escape sequences, which are ignored.
             if count == 1 || bytes[0] != 0x1b {
                 for key in String::from_utf8_lossy(&bytes[..count]).chars() {
                     let _ = typed.blocking_send(key);
@@ -133,7 +133,7 @@ fn keys() -> mpsc::Receiver<char> {
     keys
 }
 
-/// The terminal's second screen, with keys that come at once, until this is dropped.
+/// Keeps the terminal in raw mode and on its alternate screen until this is dropped.
 struct Screen;
 
 impl Screen {

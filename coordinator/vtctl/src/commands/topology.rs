@@ -187,7 +187,7 @@ async fn follow(
         match updates.message().await {
             Ok(Some(update)) => {
                 print(&update, format)?;
-                // The parts of a full state count once they are all there.
+                // The revision advances only when the last part of a full state has arrived.
                 if !update.more {
                     request.after_revision = update.revision;
                 }
@@ -216,7 +216,7 @@ fn print(update: &RecordsUpdate, format: Format) -> anyhow::Result<()> {
                 "{:>8}  {:7}  {}",
                 change.revision, change.what, change.key
             ))?,
-            // A line each: the list never ends.
+            // One JSON object per line, because the output never ends.
             Format::Json => output::print_text(&serde_json::to_string(&change)?)?,
         }
     }

@@ -225,7 +225,7 @@ async fn refuse_file_user(client: &mut Client, name: &str) -> Result<(), Failure
     let router = match super::top::activity(client).await {
         Ok(mut activity) => activity.file_users.remove(name),
         Err(failure) if failure.kind == Kind::Unreachable => return Err(failure),
-        // Coordinators of the version before cannot ask the routers.
+        // Coordinators of the previous release cannot ask the routers.
         Err(_) => None,
     };
     let Some(router) = router else {

@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn documents_are_checked() {
+    fn malformed_vschema_documents_are_refused() {
         let tables = parse(r#"{"tables": {"a": {"b": 1}, "c": {}}}"#).unwrap();
         assert_eq!(tables["a"], r#"{"b":1}"#);
         assert_eq!(tables.len(), 2);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_limit() {
+    fn an_oversized_vschema_is_refused_with_the_exceeded_limit() {
         let tables = |count: usize, spec: &str| {
             let tables = Vec::from_iter((0..count).map(|it| format!("\"t{it}\": {spec}")));
             parse(&format!("{{\"tables\": {{{}}}}}", tables.join(", ")))
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_beside_the_tables_has_a_name_of_its_own() {
+    fn the_keys_beside_tables_are_stored_as_a_separate_vschema_part() {
         let text = r#"{"sharded": true, "vindexes": {"hash": {"type": "hash"}},
             "tables": {"a": {"column_vindexes": [{"column": "id", "name": "hash"}]}}}"#;
         let parts = parse(text).unwrap();

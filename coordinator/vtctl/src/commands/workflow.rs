@@ -264,7 +264,7 @@ async fn switch(
         return Ok(fetch(client, &name).await?);
     }
     let has_switched = |it: &Workflow| it.record.switched == forward;
-    // A move first applies everything that was written since its last switch.
+    // Reverting a move has no default timeout, because it first applies all writes since the last switch.
     let limit = match fetch(client, &name).await?.record.moved {
         Some(_) if !forward => global.timeout,
         _ => Some(global.timeout_or(STEP_TIMEOUT)),
@@ -272,7 +272,7 @@ async fn switch(
     let Err(failure) = wait(client, &name, limit, has_switched).await else {
         return Ok(settled(client, &name).await?);
     };
-    // A switch must not surprise somebody who was told that it failed.
+    // After a timeout the switch is postponed, so that it cannot happen after the operator was told that it failed.
     let now = wait(client, &name, limit, |it| {
         it.state != WorkflowState::Switching
     })
@@ -335,7 +335,7 @@ async fn finish(
     let is_repeated = matches!(before.phase, Phase::Cleaning | Phase::Finished)
         && before.record.switched == (action == Action::Complete);
     if !is_repeated || force && !before.is_finished() {
-        // The primaries would wait too, but this keeps the way back open.
+        // The primaries would also wait for the verification, but waiting here keeps it possible to switch back.
         if !force {
             verified(client, global, &id).await?;
         }

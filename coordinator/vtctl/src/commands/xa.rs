@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_is_meant_or_none() {
+    fn an_xa_name_must_match_exactly_one_prepared_transaction() {
         let transaction = |global: &[u8], branch: &[u8], format| PreparedTransaction {
             format,
             global: global.to_vec(),

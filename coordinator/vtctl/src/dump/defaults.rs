@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use super::Item;
 
-/// The databases of a dump, as far as it was read.
+/// The defaults of the databases that the dump has defined so far.
 #[derive(Debug, Default)]
 pub struct Defaults {
-    /// As table options.
+    /// Each database's character set and collation, written as table options.
     options: BTreeMap<String, String>,
-    /// The last one that was named; files often leave it to the command line.
+    /// The database that was named last. Files often name none, and rely on the command line.
     current: Option<String>,
 }
 
 impl Defaults {
-    /// Takes each item, in the order of the dump.
+    /// Processes an item. It must be called for each one, in the order of the dump.
     pub fn see(&mut self, item: &mut Item) {
         match item {
             Item::Database(name) => self.current = Some(name.clone()),

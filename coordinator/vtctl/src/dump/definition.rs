@@ -6,7 +6,7 @@ use vt_sql::{Span, Statement, TokenKind, keyword::Keyword, splice::Splices};
 
 use super::{Item, Settings, Severity, session::nearest_collation, text::quoted};
 
-/// MySQL takes a default for these types only in parentheses.
+/// MySQL accepts a default for these types only in parentheses.
 const LARGE_TYPES: &str =
     "tinytext text mediumtext longtext tinyblob blob mediumblob longblob json";
 
@@ -15,24 +15,24 @@ pub struct Definition {
     /// ALTER TABLE counts as an index, because dumps use it to add keys. Rows come after tables.
     pub thing: ObjectKind,
     pub name: String,
-    /// Of an index or a trigger; otherwise the same as `name`.
+    /// The table of an index or a trigger. Otherwise the same as `name`.
     pub table: String,
     pub settings: Settings,
     pub sql: Vec<u8>,
-    /// Of a table, in their order.
+    /// A table's column names, in order.
     pub columns: Vec<String>,
     /// The AUTO_INCREMENT column.
     pub(super) numbered: Option<String>,
     pub(super) generated: Vec<String>,
     /// Where the options begin in `sql`, if the table names no character set or collation.
     pub(super) options_at: Option<usize>,
-    /// A trigger on INSERT, or an ALTER TABLE that does more than add keys.
+    /// Whether this is a trigger on INSERT, or an ALTER TABLE that does more than add keys.
     pub(super) affects_rows: bool,
-    /// It copies another table's rows or definition, or renames something.
+    /// Whether the statement copies another table's rows or definition, or renames something.
     pub involves_others: bool,
     /// The table option AUTO_INCREMENT; 0 if it has none.
     pub next_id: u64,
-    /// What was rewritten, for people.
+    /// Human-readable notes on what was rewritten.
     pub differences: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ pub struct Rewrite<'a> {
     ddl: &'a DdlStatement<'a>,
     edits: Splices,
     made: Definition,
-    /// Why it cannot come.
+    /// Why the definition cannot be imported.
     obstacle: Option<(Severity, String)>,
 }
 
@@ -224,12 +224,12 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// Puts the keyspace where the old database is named.
+    /// Replaces the old database's name with the keyspace's.
     pub fn rename(&mut self, statement: &Statement, database: &str, keyspace: &str) {
         let words = self.ddl.words();
         for at in words.positions().filter(|at| words.symbol(at + 1) == b'.') {
             let is = |at, name: &str| words.name_at(at).is_some_and(|it| it.text() == name);
-            // With two parts only, the first may be a table that is called like its database.
+            // In a name of only two parts, the first may be a table with the same name as its database.
             let is_schema = statement.schemas.contains(&words.items[at].span)
                 || b".(".contains(&words.symbol(at + 3))
                 || is(at + 2, &self.made.name)
@@ -248,7 +248,7 @@ impl<'a> Rewrite<'a> {
         self.made.involves_others |=
             self.made.thing <= ObjectKind::Index && statement.rest.is_some();
         let sql = self.ddl.words().sql;
-        // The edits before that position move it.
+        // Earlier edits shift the offset of the table options.
         self.made.options_at = self
             .made
             .options_at
@@ -258,7 +258,7 @@ impl<'a> Rewrite<'a> {
     }
 }
 
-/// The remark for a collation of MariaDB.
+/// The note for a MariaDB collation that is replaced by MySQL's nearest one.
 pub fn other_collation(name: &str, nearest: &str) -> String {
     format!(
         "MariaDB's collation {name} becomes {nearest}: trailing spaces and newer characters may compare differently"

@@ -23,12 +23,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub struct Part {
     pub path: PathBuf,
-    /// What a pipe gave: compressed, in a file without a name. A dump is read more than once.
+    /// The input from a pipe, compressed in an unnamed temporary file, because a dump is read more than once.
     kept: Option<File>,
     pub(super) database: Option<String>,
     pub(super) settings: Settings,
     pub(super) form: Form,
-    /// False in a folder of mydumper or MySQL Shell, whose loaders choose the order themselves.
+    /// Whether the order of statements matters. False in a folder of mydumper or MySQL Shell, whose loaders choose it.
     pub(super) has_order: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) enum Form {
     },
     Tabbed {
         table: Box<Tabbed>,
-        /// Before compression, as MySQL Shell noted it. Its first versions did not.
+        /// The uncompressed size that MySQL Shell recorded. Its first versions recorded none.
         bytes: Option<u64>,
     },
     /// The file `metadata` of mydumper.
@@ -112,7 +112,7 @@ impl Part {
     }
 }
 
-/// Reads a file that other threads read too.
+/// Reads a shared file with an offset of its own, so that other threads can read it too.
 struct FromStart<'a> {
     file: &'a File,
     at: u64,
@@ -180,7 +180,7 @@ fn folder(path: &Path) -> anyhow::Result<Vec<Part>> {
             part.has_order = false;
             let first = stem.split('.').next().unwrap_or(stem);
             part.database = first.split("-schema-").next().map(str::to_owned);
-            // Within the body of a program, mydumper puts a blank behind a semicolon that ends a line.
+            // Inside a stored program, mydumper adds a space after each semicolon that ends a line.
             if stem.ends_with("-schema-post") || stem.ends_with("-schema-triggers") {
                 part.form = Form::Script { delimiter: ";\n" };
             }
@@ -234,7 +234,7 @@ fn of_shell(path: &Path, names: &[String]) -> anyhow::Result<Vec<Part>> {
             ..Part::script(path.join(name))
         };
         match plain(name).rsplit_once('.') {
-            // Stands in for a view until that is made.
+            // A `.pre` file only has a placeholder for a view, and is skipped.
             Some((stem, "sql")) if stem.ends_with(".pre") => continue,
             Some((_, "sql")) => {}
             Some((stem, "tsv" | "csv" | "txt")) if stem.contains('@') => {

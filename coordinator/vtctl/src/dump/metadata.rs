@@ -1,7 +1,7 @@
 //! Parses the `metadata` file of a mydumper folder for the number of rows dumped from each table. That number is the
 //! only way to detect a missing data file.
 
-/// One table's section.
+/// The row count from one table's section of the file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Count {
     pub database: String,
@@ -9,7 +9,7 @@ pub struct Count {
     pub rows: u64,
 }
 
-/// Empty for the versions of mydumper that note no rows there.
+/// Parses the row counts. Empty for versions of mydumper that record none.
 pub fn counts(text: &str) -> Vec<Count> {
     let (mut counts, mut section) = (Vec::new(), None::<(&str, &str)>);
     for line in text.lines().map(str::trim) {

@@ -12,7 +12,7 @@ use super::{
     Definition, Dump, DumpStep, Effect, Item, Rows, Settings, defaults::Defaults, text::names,
 };
 
-/// What the statements so far mean for those that follow.
+/// Tracks the statements so far, to decide whether the dump must run in order.
 #[derive(Debug, Default)]
 pub struct Order {
     /// Why the dump must run in order: the first reason, with its file and line.
@@ -28,14 +28,14 @@ pub struct Order {
     /// The names in views that select `*`, which MySQL expands when it creates the view.
     expanded: BTreeSet<String>,
     filled: BTreeSet<String>,
-    /// Tables whose further rows depend on a trigger or an ALTER TABLE, and why.
+    /// The tables whose later rows depend on a trigger or an ALTER TABLE, with the reason.
     dependent: BTreeMap<String, String>,
     /// The tables that have an AUTO_INCREMENT or a generated column.
     special: BTreeMap<String, Definition>,
 }
 
 impl Order {
-    /// Takes the next item. Returns why it needs the dump's order, if it does.
+    /// Processes the next item. Returns the reason if it forces the dump to run in order.
     pub(super) fn see(&mut self, item: &Item) -> Option<String> {
         match item {
             Item::Definition(definition) => self.definition(definition),
@@ -62,7 +62,7 @@ impl Order {
         numbered == Some(column) && !self.early.contains(table)
     }
 
-    /// Whether tables may come into being without a CREATE TABLE of their name.
+    /// Whether the dump may create tables without a CREATE TABLE of their name, by renaming or as temporary tables.
     pub fn may_rename(&self) -> bool {
         let is_it = |it: &String| ["rename", "temporary"].contains(&it.to_lowercase().as_str());
         self.reason.is_some() && self.names.iter().any(is_it)
@@ -177,8 +177,8 @@ fn selects_all(view: &Definition) -> bool {
         .any(|at| words.symbol(at + 1) == b'*' && precedes(at))
 }
 
-/// Says so if the server chooses a value of the AUTO_INCREMENT `column` for one of these rows. A parallel import would get other
-/// values: it joins statements, and repeats those that were rolled back, which have used up numbers.
+/// The reason to run in order, if the server generates the AUTO_INCREMENT `column` for any of these rows. A parallel
+/// import would get other values: it merges statements and retries rolled-back ones, which use up ids.
 pub(super) fn generated_ids(rows: &Rows, all: &[String], column: &str) -> Option<String> {
     let keeps_zero = rows.settings.keeps_zero();
     let asks = |text: &[u8]| {
@@ -205,7 +205,7 @@ impl Dump {
                 }
                 is_heard
             })?;
-            // As if the next file had a session of its own, but for user variables.
+            // Resets the session for the next file. Only user variables carry over.
             let reset = b"SET autocommit = 1, foreign_key_checks = 1";
             let reset = DumpStep::new(Effect::Session, &Settings::default(), reset);
             if !is_heard || !send(Item::Step(reset), format!("the end of {path}")) {
@@ -216,7 +216,7 @@ impl Dump {
     }
 }
 
-/// DROP and TRUNCATE run only for what the dump itself has made or filled: what was in the keyspace before stays.
+/// Whether to run an item. DROP and TRUNCATE run only on tables the dump created or filled, so existing data stays.
 fn is_run(item: &Item, touched: &mut BTreeSet<String>) -> bool {
     match item {
         Item::Definition(it) if it.thing == ObjectKind::Table => touched.extend([it.name.clone()]),

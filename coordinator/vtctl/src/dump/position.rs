@@ -12,9 +12,10 @@ use vt_proto::{follow::Position, gtid::GtidSet, text::unmarked};
 
 use super::Part;
 
-/// mysqldump notes it before the first table; the GTIDs of an old cluster may be a long text.
+/// How much of a dump is searched for its position. It precedes the first table, but an old cluster's GTID set may be
+/// long.
 const HEAD_BYTES: u64 = 4 << 20;
-/// What stands before each value with mysqldump, MySQL Shell and the versions of mydumper.
+/// The keys that precede each value in the output of mysqldump, MySQL Shell and the versions of mydumper.
 const FILE: [&str; 5] = [
     "SOURCE_LOG_FILE",
     "MASTER_LOG_FILE",
@@ -37,7 +38,7 @@ const GTIDS: [&str; 5] = [
     "executed_gtid_set",
 ];
 
-/// The moment of a dump, in both forms.
+/// The binary log position of a dump, as file and offset and as a GTID set.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DumpPosition {
     pub file: Option<Position>,
@@ -45,7 +46,7 @@ pub struct DumpPosition {
 }
 
 impl DumpPosition {
-    /// Of a dump's files or folder. Files that were made at different moments are no dump to follow from.
+    /// Reads the position from a dump's files or folder. Files with different positions cannot be replicated from.
     pub fn of(paths: &[PathBuf]) -> anyhow::Result<Self> {
         let mut found = None;
         for path in paths {
@@ -67,7 +68,7 @@ impl DumpPosition {
     }
 
     fn read(text: &str) -> Self {
-        // Rows may hold any text.
+        // The search ends at the first table, because rows may contain any text.
         let ends = ["\nCREATE TABLE", "\nINSERT INTO"].map(|it| text.find(it));
         let text = &text[..ends.into_iter().flatten().min().unwrap_or(text.len())];
         let text = text.replace("/*!80000 '+'*/", "").replace("\\n", "");
@@ -86,7 +87,7 @@ impl DumpPosition {
         let file = word(FILE).filter(|it| !it.is_empty());
         let file = file.zip(word(OFFSET).and_then(|it| it.parse().ok()));
         let gtids = value(GTIDS).and_then(|rest| {
-            // A set goes on in the next line behind each comma.
+            // A GTID set continues on the next line after each comma.
             let rest = rest.replace(",\r\n", ",").replace(",\n", ",");
             rest.split(['\'', '"', '\r', '\n'])
                 .next()?
@@ -103,7 +104,8 @@ impl DumpPosition {
     }
 }
 
-/// MySQL Shell writes a position also when it could not stop writes while it took its snapshot.
+/// Whether MySQL Shell marked the dump as inconsistent. It writes a position even if it could not block writes for its
+/// snapshot.
 fn is_inconsistent(notes: &str) -> bool {
     serde_json::from_str::<Value>(unmarked(notes))
         .is_ok_and(|it| it["gtidExecutedInconsistent"] == true || it["consistent"] == false)
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn each_tool_notes_it_in_its_own_way() {
+    fn the_binlog_position_is_read_from_the_format_of_each_dump_tool() {
         let uuids = |text: &str| {
             text.replace("<a>", "aaaaaaaa-0000-0000-0000-000000000000")
                 .replace("<b>", "bbbbbbbb-0000-0000-0000-000000000000")

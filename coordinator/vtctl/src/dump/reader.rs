@@ -10,9 +10,9 @@ use super::{
 };
 use crate::statements::Splitter;
 
-/// No server takes a longer statement.
+/// The size limit of a statement. No MySQL server accepts a longer one.
 const STATEMENT_BYTES_MAX: usize = 1 << 30;
-/// Rows of a MySQL Shell dump that make one item.
+/// How many bytes of rows from a MySQL Shell dump go into one item.
 const ROWS_BYTES: usize = 256 << 10;
 
 /// `vtctl backup export` writes this line at its start, and `-- Dump completed` at its end.
@@ -20,11 +20,11 @@ const EXPORT_START: &[u8] =
     b"SET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;";
 const CUT_OFF: &str = "the file is truncated, make the dump again";
 
-/// Takes an item with its line; false ends the reading.
+/// A callback for each item and its line number. Returning false stops the reading.
 type Visit<'a> = &'a mut dyn FnMut(Item, usize) -> bool;
 
 impl Dump {
-    /// Shows `visit` the items of a part, without the rows of tables that `wants` declines.
+    /// Passes the items of a file to `visit`, skipping the rows of tables that `wants` rejects.
     pub fn read(
         &self,
         part: &Part,
@@ -106,7 +106,7 @@ impl Dump {
     }
 }
 
-/// Takes note of the lines with which tools begin and end a dump.
+/// Handles the marker lines with which tools begin and end a dump.
 fn read_mark(script: &mut Script<'_>, line: &[u8]) -> anyhow::Result<()> {
     script.session.awaits_end |= line.trim_ascii_end() == EXPORT_START;
     if line.starts_with(b"-- MySQL dump ") || line.starts_with(b"-- MariaDB dump ") {
@@ -114,7 +114,7 @@ fn read_mark(script: &mut Script<'_>, line: &[u8]) -> anyhow::Result<()> {
             !(script.has_distinct_rows && script.session.awaits_end),
             "{CUT_OFF}: another dump begins before its end"
         );
-        // Another file, or what stands before this line, may have rows with the same keys.
+        // Rows count as distinct only in a single file with no earlier dump in it. Otherwise keys may repeat.
         script.has_distinct_rows |= script.dump.parts.len() == 1 && script.database.is_none();
     } else if line.starts_with(b"-- Host: ") {
         let named = database_in(&String::from_utf8_lossy(line));
@@ -126,14 +126,14 @@ fn read_mark(script: &mut Script<'_>, line: &[u8]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Of `-- Host: h    Database: d`.
+/// The database name in a header line such as `-- Host: h    Database: d`.
 fn database_in(comment: &str) -> Option<String> {
     let (_, rest) = comment.split_once("Database: ")?;
     let name = rest.split("    Table: ").next()?.trim();
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Nothing in such a file marks its end, so only its size tells that rows are missing.
+/// Reads a data file of MySQL Shell. It has no end marker, so only its size reveals missing rows.
 fn rows(part: &Part, tabbed: &Tabbed, size: Option<u64>, visit: Visit<'_>) -> anyhow::Result<()> {
     let (mut file, mut line, mut number, mut bytes) = (part.open()?, Vec::new(), 0, 0);
     loop {
@@ -161,7 +161,7 @@ fn rows(part: &Part, tabbed: &Tabbed, size: Option<u64>, visit: Visit<'_>) -> an
     Ok(())
 }
 
-/// False at the end.
+/// Reads the next line. Returns false at the end of the file.
 fn next_line(file: &mut impl BufRead, line: &mut Vec<u8>, held: usize) -> anyhow::Result<bool> {
     line.clear();
     let length = file

@@ -2,18 +2,18 @@
 
 use serde::Serialize;
 
-/// Worst first.
+/// How a remark affects the import. The most severe variant comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Nothing is imported while it is there.
+    /// The problem blocks the whole import.
     Obstacle,
-    /// It cannot come; the rest can.
+    /// The object cannot be imported, but the rest of the dump can.
     LeftOut,
     Different,
 }
 
-/// What people should know of an import.
+/// A problem or notice about an import, to show to the operator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Remark {
     pub severity: Severity,

@@ -17,24 +17,24 @@ use super::{
     text::{code, names, quoted},
 };
 
-/// Tokens of an INSERT up to the name of its table, at most.
+/// The most tokens of an INSERT up to its table name.
 const HEAD_TOKENS: usize = 8;
-/// Functions that read neither tables nor the session's history. Rows that call any other one run in order.
+/// Functions that depend on neither tables nor session state. Rows that call any other force the dump to run in order.
 const PLAIN_FUNCTIONS: &str = "convert cast unhex from_base64 st_geomfromtext st_geomfromwkb uuid_to_bin now current_timestamp concat \
     conv str_to_date point json_object json_array";
-/// Session variables that change nothing about plain rows, but about what runs in order.
+/// Session variables that do not affect plain rows, but do affect a dump that runs in order.
 const FORWARDED: &str = "autocommit foreign_key_checks group_concat_max_len cte_max_recursion_depth \
     div_precision_increment lc_time_names block_encryption_mode default_week_format";
-/// Session variables that change what plain rows or tables become.
+/// Session variables that affect plain rows or tables, and so force the dump to run in order.
 const ORDERING: &str = "auto_increment_increment auto_increment_offset insert_id last_insert_id timestamp \
     explicit_defaults_for_timestamp default_collation_for_utf8mb4 sql_generate_invisible_primary_key";
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 
-/// One file of statements, as far as it was read.
+/// The state of reading one SQL file.
 pub struct Script<'a> {
     pub dump: &'a Dump,
     pub session: Session,
-    /// As the file's name, its first comment or USE says.
+    /// The current database, from the file's name, its first comment or USE.
     pub database: Option<String>,
     /// See `Part::has_order`.
     pub has_order: bool,
@@ -43,7 +43,7 @@ pub struct Script<'a> {
 }
 
 impl Dump {
-    /// Whether what belongs to this database is wanted.
+    /// Whether the contents of this database are to be imported.
     pub(super) fn takes(&self, database: Option<&String>) -> bool {
         match (database, &self.database) {
             (None, _) => true,
@@ -54,7 +54,7 @@ impl Dump {
 }
 
 impl Script<'_> {
-    /// The items of a statement. Rows are looked at only where `wants` says so of their table.
+    /// Converts a statement to items. Rows are parsed only for tables that `wants` accepts.
     pub fn read(
         &mut self,
         sql: &[u8],
@@ -93,7 +93,7 @@ impl Script<'_> {
             | Kind::ReleaseSavepoint { .. } => {
                 return Ok(self.of_session(Effect::Session, sql));
             }
-            // They commit; the locks themselves are not needed.
+            // Both statements commit implicitly. The locks themselves are not needed.
             Kind::LockTables | Kind::UnlockTables => {
                 return Ok(self.of_session(Effect::Session, b"COMMIT"));
             }
@@ -110,7 +110,7 @@ impl Script<'_> {
             | Kind::Show(_)
             | Kind::Explain { .. }
             | Kind::Administration => {}
-            // Percona's mysqldump asks in this way whether the server has RocksDB.
+            // Percona's mysqldump uses these statements to check whether the server has RocksDB.
             Kind::Select
             | Kind::Prepare { .. }
             | Kind::Execute { .. }
@@ -133,7 +133,7 @@ impl Script<'_> {
         Vec::from_iter(self.has_order.then(step))
     }
 
-    /// Follows a SET. Its user variables and the variables that matter to rows become a step.
+    /// Applies a SET to the session. Its user variables and the variables that affect rows become a step.
     fn set(
         &mut self,
         statement: &Statement,
@@ -174,7 +174,7 @@ impl Script<'_> {
         Ok(items)
     }
 
-    /// Of CREATE and ALTER DATABASE.
+    /// The character set and collation from a CREATE DATABASE or ALTER DATABASE.
     fn defaults(&self, database: String, ddl: &DdlStatement<'_>) -> Vec<Item> {
         let Some(Action::SetDefaults(encoding)) = ddl.actions().next() else {
             return Vec::new();
@@ -253,7 +253,8 @@ impl Script<'_> {
         self.step(effect, sql, Some(targets))
     }
 
-    /// A statement that runs as it is, with the keyspace in place of its database. `targets`: what it drops or empties.
+    /// A statement that runs unchanged, except that the keyspace replaces its database. `targets` are the objects that
+    /// it drops or empties.
     fn step(
         &self,
         effect: Effect,
@@ -270,13 +271,14 @@ impl Script<'_> {
                 edits.replace(*span, quoted(&self.dump.keyspace));
             }
         }
-        // It may also name tables without their database.
+        // The statement may also name unqualified tables, which are in the current database.
         if databases.is_empty() || (targets.is_none() && !matches!(effect, Effect::Insert(_))) {
             databases.extend(self.database.clone());
         }
         let mut items: Vec<Item> = databases.iter().cloned().map(Item::Database).collect();
         let is_taken = databases.is_empty() || databases.iter().any(|it| self.dump.takes(Some(it)));
-        // Without USE, nothing says whose the tables are that it names without a database.
+        // A statement for another database is skipped, unless it may have unqualified tables and no USE says where they
+        // are.
         if !is_taken && (targets.is_some() || self.database.is_some()) {
             return Ok(items);
         }
@@ -347,7 +349,7 @@ impl Script<'_> {
             })),
             None => {
                 let step = self.step(Effect::Insert(table), head.sql, None)?;
-                // It reads from one database and writes to another.
+                // A statement that reads from one database and writes to another is refused.
                 let is_other = |it: &Item| matches!(it, Item::Database(name) if database.as_ref().is_some_and(|own| own != name));
                 if step.iter().any(is_other) {
                     return Err(foreign(head.sql, options));
@@ -371,8 +373,8 @@ fn head_tokens(sql: &[u8], options: &LexOptions) -> Vec<cursor::Item> {
     items
 }
 
-/// The list of columns, the rows and their number, where nothing else follows the name of a table.
-/// With `only_constants`, None also for values that depend on earlier statements.
+/// Splits the text after an INSERT's table name into columns, rows and row count. None if it has anything else or, with
+/// `only_constants`, values that depend on earlier statements.
 fn values<'a>(
     rest: &'a [u8],
     options: &LexOptions,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use vt_sql::{Assignment, ClientCharset, Kind, LexOptions, Scope, Statement, Traits, unquote};
 
-/// Modes of MySQL 5.7 and MariaDB that newer servers refuse, and that change no stored value.
+/// SQL modes of MySQL 5.7 and MariaDB that newer servers refuse, and that change no stored value.
 const GONE_MODES: [&str; 4] = [
     "NO_AUTO_CREATE_USER",
     "NO_FIELD_OPTIONS",
@@ -24,31 +24,31 @@ pub fn nearest_collation(name: &str) -> Option<&'static str> {
     })
 }
 
-/// What a session gets beyond what the dump sets.
+/// The kind of load, which decides the session settings that are added to the dump's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Purpose {
     /// Tables come in any order, so foreign keys are not checked.
     #[default]
     Parallel,
-    /// Likewise. Where the dump names no mode, an id of 0 and the dates that the old server had stay as they are.
+    /// Like `Parallel`. If the dump sets no sql_mode, an id of 0 and the old server's dates are also stored unchanged.
     Rows,
-    /// Nothing.
+    /// The dump runs in order, and no settings are added.
     InOrder,
 }
 
-/// How a text is to be read. Empty: as the server does by default.
+/// The session settings under which a statement is interpreted. An empty value means the server's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     charset: String,
     collation: String,
-    /// None: the dump does not say.
+    /// None if the dump does not set it.
     sql_mode: Option<String>,
     time_zone: String,
     purpose: Purpose,
 }
 
 impl Settings {
-    /// Takes a value, if the variable is one that is kept. Values are plain words, so they may stand in a statement.
+    /// Stores a value if the variable is tracked. Values are plain words, so they are safe to put into a statement.
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), String> {
         let text = value.unwrap_or_default();
         match name {
@@ -97,7 +97,7 @@ impl Settings {
         }
     }
 
-    /// For tables and rows that are loaded in parallel.
+    /// These settings, adapted for tables and rows that are loaded in parallel.
     #[must_use]
     pub fn for_rows(&self) -> Self {
         Self {
@@ -106,7 +106,7 @@ impl Settings {
         }
     }
 
-    /// For a dump that runs statement by statement.
+    /// These settings, adapted for a dump that runs statement by statement.
     #[must_use]
     pub fn in_order(&self) -> Self {
         Self {
@@ -137,7 +137,7 @@ impl Settings {
         options.with_sql_mode(self.sql_mode.as_deref().unwrap_or_default().as_bytes())
     }
 
-    /// What gives a session these settings.
+    /// The statements that apply these settings to a session.
     pub fn statements(&self) -> [String; 2] {
         let value = |text: Option<&str>| text.map_or("DEFAULT".to_owned(), |it| format!("'{it}'"));
         let zone = value(Some(self.time_zone.as_str()).filter(|it| !it.is_empty()));
@@ -155,24 +155,24 @@ impl Settings {
     }
 }
 
-/// The settings, and the user variables in which a dump keeps earlier ones.
+/// A dump's current settings, and the user variables in which it has saved earlier ones.
 #[derive(Debug, Default)]
 pub struct Session {
     pub settings: Settings,
     saved: BTreeMap<String, Option<String>>,
-    /// mysqldump, HeidiSQL and Workbench save the mode at their start and restore it at their end.
+    /// Whether the dump's closing lines are still to come, where mysqldump, HeidiSQL and Workbench restore sql_mode.
     pub awaits_end: bool,
-    /// After LOCK TABLES.
+    /// Whether LOCK TABLES is in effect.
     pub is_locked: bool,
-    /// After a write without autocommit.
+    /// Whether a write without autocommit is not committed yet.
     awaits_commit: bool,
-    /// By BEGIN. phpMyAdmin ends it in its last lines, though its first CREATE TABLE has done so already.
+    /// Whether a BEGIN is open. phpMyAdmin commits it in its last lines, although its first CREATE TABLE already has.
     has_begun: bool,
     lacks_autocommit: bool,
 }
 
 impl Session {
-    /// Follows transactions and locks.
+    /// Updates the state of transactions and locks for a statement.
     pub fn follow(&mut self, statement: &Statement) {
         self.awaits_commit &= !statement.traits.contains(Traits::IMPLICIT_COMMIT);
         match statement.kind {
@@ -204,7 +204,7 @@ impl Session {
         }
     }
 
-    /// None for DEFAULT, and for what the server has by default.
+    /// Resolves the value of a SET. None for DEFAULT, and for the server's own default.
     fn value(&self, written: &str) -> Option<String> {
         let lower = written.to_lowercase();
         // HeidiSQL restores its settings in this way.

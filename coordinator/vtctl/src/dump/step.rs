@@ -8,7 +8,7 @@ use super::Settings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// BEGIN, COMMIT and most of SET: plain rows are the same without it.
+    /// BEGIN, COMMIT and most SET statements, which do not affect plain rows.
     Session,
     Drop(ObjectKind),
     /// TRUNCATE, and DELETE of all rows.
@@ -24,12 +24,12 @@ pub struct DumpStep {
     pub effect: Effect,
     pub settings: Settings,
     pub sql: Vec<u8>,
-    /// What it drops or empties; for other statements, every word that may be a name.
+    /// The objects that the statement drops or empties. For other statements, every word that may be a name.
     pub names: BTreeSet<String>,
 }
 
 impl DumpStep {
-    /// One that names no table.
+    /// A step that names no table.
     pub(super) fn new(effect: Effect, settings: &Settings, sql: &[u8]) -> Self {
         Self {
             effect,

@@ -10,7 +10,7 @@ use super::{
     order::{Order, generated_ids},
 };
 
-/// A file with more obstacles is no dump; the rest of it is not read.
+/// A file with more blocking problems than this is assumed not to be a dump, and the rest of it is not read.
 const OBSTACLES_MAX: usize = 20;
 
 /// The rows that a dump has for one table.
@@ -18,13 +18,13 @@ const OBSTACLES_MAX: usize = 20;
 pub struct Contents {
     pub rows: u64,
     pub bytes: u64,
-    /// The numbers of the files that have them.
+    /// The indexes of the dump's files that contain these rows.
     pub parts: BTreeSet<usize>,
 }
 
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// In the order in which they are made.
+    /// The definitions, in the order in which they are created.
     pub definitions: Vec<Definition>,
     pub contents: BTreeMap<String, Contents>,
     pub remarks: BTreeSet<Remark>,
@@ -34,7 +34,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Reads all of a dump; `progress` hears how many bytes of rows there were so far.
+    /// Reads the whole dump. `progress` is called with the number of bytes of rows read so far.
     pub fn of(dump: &Dump, progress: &mut dyn FnMut(u64)) -> anyhow::Result<Self> {
         let (mut survey, mut bytes, mut obstacles) = (Self::default(), 0, 0);
         let mut defaults = Defaults::default();
@@ -115,7 +115,7 @@ impl Survey {
         Ok(false)
     }
 
-    /// Returns their bytes.
+    /// Records the rows in the survey, and returns their size in bytes.
     fn add_rows(&mut self, rows: Rows, part: usize) -> u64 {
         if let Some(column) = self.order.generated_in(&rows) {
             let message = format!(
@@ -134,7 +134,7 @@ impl Survey {
         bytes
     }
 
-    /// Returns the bytes of its rows.
+    /// Records one step of the dump, and returns the size in bytes of the rows that it inserts.
     fn add_step(&mut self, step: DumpStep) -> u64 {
         match step.effect {
             Effect::Insert(table) => {
@@ -142,7 +142,7 @@ impl Survey {
                 self.contents.entry(table).or_default().bytes += bytes;
                 return bytes;
             }
-            // A table takes its keys and triggers with it.
+            // Dropping a table also drops its keys and triggers.
             Effect::Drop(ObjectKind::Table) => self.definitions.retain(|it| {
                 let is_of_table = it.thing <= ObjectKind::Index || it.thing == ObjectKind::Trigger;
                 !(is_of_table && step.names.contains(&it.table))
@@ -200,12 +200,12 @@ impl Survey {
         self.remarks.iter().any(|it| it.severity == severity)
     }
 
-    /// The same for two dumps only if they have the same rows in the same order.
+    /// A hash that is equal for two dumps only if they have the same rows in the same order.
     pub fn fingerprint(&self) -> String {
         self.digest.finalize().to_hex()[..16].to_owned()
     }
 
-    /// With what the dump's tool noted, after all files of its folder were read.
+    /// Compares a table's row count with the one that the dump tool recorded. Call it after reading the whole folder.
     fn compare(&mut self, table: &str, noted: u64) {
         let found = self.contents.get(table).map_or(0, |it| it.rows);
         if found < noted {
@@ -244,7 +244,8 @@ impl Survey {
         }
     }
 
-    /// A copy that failed leaves one, and so does `mydumper --build-empty-files` for a table without rows.
+    /// Adds a remark about empty files. A failed copy leaves one, as does `mydumper --build-empty-files` for a table
+    /// without rows.
     fn name_empty_files(&mut self, dump: &Dump) -> anyhow::Result<()> {
         let mut empty = Vec::new();
         for part in &dump.parts {
@@ -264,7 +265,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Dumps first define a stand-in for each view, as a view or as a table; the view's last definition counts.
+    /// Sorts the definitions, keeping only each view's last one: dumps first define a placeholder view or table for it.
     fn sort_definitions(&mut self) {
         let mut all = std::mem::take(&mut self.definitions);
         all.sort_by_key(|it| it.thing);

@@ -22,7 +22,7 @@ pub struct Tabbed {
 }
 
 impl Tabbed {
-    /// Whether the rows are written as Shell does by default.
+    /// Whether the rows are in MySQL Shell's default format.
     pub fn is_default(&self) -> bool {
         let signs = [
             (&self.fields_terminated_by, "\t"),
@@ -39,7 +39,7 @@ impl Tabbed {
                 .all(|it| it == "FROM_BASE64" || it == "UNHEX")
     }
 
-    /// No rows yet.
+    /// Returns an empty `Rows` for this table.
     pub fn empty(&self, settings: &Settings) -> Rows {
         let names: Vec<String> = self.columns.iter().map(|it| quoted(it)).collect();
         let columns = format!("({})", names.join(",")).into_bytes();
@@ -52,7 +52,7 @@ impl Tabbed {
         }
     }
 
-    /// Adds the row of a line.
+    /// Parses one line of a data file, and appends it to `rows`.
     pub fn add(&self, line: &[u8], rows: &mut Rows) -> Result<(), String> {
         let line = line
             .strip_suffix(b"\n")
@@ -84,7 +84,7 @@ impl Tabbed {
     }
 }
 
-/// A field has the escapes of an SQL string, but its quotes are bare.
+/// Appends a field as an SQL string literal. A field already has SQL's backslash escapes, but its quotes are unescaped.
 fn literal(field: &[u8], into: &mut Vec<u8>) {
     into.push(b'\'');
     let mut bytes = field.iter().copied();

@@ -148,7 +148,7 @@ fn definitions_of_mariadb_are_rewritten() {
 }
 
 #[test]
-fn a_file_must_close_what_it_has_opened() {
+fn a_file_without_its_closing_statement_is_treated_as_truncated() {
     let export = "SET NAMES utf8mb4;\nSET time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO', foreign_key_checks = 0;";
     let saves = "/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='' */;";
     for (start, end) in [
@@ -170,7 +170,7 @@ fn a_file_must_close_what_it_has_opened() {
 }
 
 #[test]
-fn a_dump_is_the_same_however_it_was_saved() {
+fn compression_and_windows_line_endings_do_not_change_how_a_dump_is_read() {
     let plain = survey(&piped(SHOP));
     assert_eq!(plain.contents["customer"].rows, 3);
     let things: Vec<_> = plain.definitions.iter().map(|it| it.thing.word()).collect();
@@ -215,7 +215,7 @@ fn a_dump_that_is_cut_off_anywhere_is_not_loaded() {
 }
 
 #[test]
-fn settings_follow_the_dump() {
+fn definitions_get_the_session_settings_that_the_dump_has_set() {
     let text = "SET NAMES latin1; SET collation_connection = latin1; SET @a = @@sql_mode, sql_mode = 'ANSI_QUOTES,NO_AUTO_CREATE_USER', TIME_ZONE='+00:00';
         CREATE VIEW \"a\" AS SELECT 1; SET sql_mode = @a; CREATE VIEW b AS SELECT 1;";
     let found = survey(&piped(text)).definitions;
@@ -230,7 +230,7 @@ fn settings_follow_the_dump() {
 }
 
 #[test]
-fn what_does_not_fit_is_told() {
+fn each_import_problem_is_reported_with_its_severity() {
     use Severity::{Different, LeftOut, Obstacle};
     let names = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
     let present = Present {
@@ -304,7 +304,7 @@ fn what_does_not_fit_is_told() {
 }
 
 #[test]
-fn an_empty_file_among_others_is_named() {
+fn an_empty_file_in_a_dump_is_reported_by_name() {
     let mut dump = piped("CREATE TABLE t (a INT);");
     let empty = Part::of_pipe("t.sql".into(), &b""[..]).unwrap();
     dump.parts.push(empty);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use vt_sql::{LexOptions, Lexer, Token};
 
-/// The tokens that mean something.
+/// The statement's tokens, without white space and comments.
 pub fn code<'a>(sql: &'a [u8], options: &LexOptions) -> impl Iterator<Item = Token> + use<'a> {
     Lexer::new(sql, options).filter(|token| !token.kind.is_trivia())
 }
 
-/// A name for a statement.
+/// Quotes an identifier with backticks.
 pub fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

@@ -9,17 +9,17 @@ use std::{
 
 use crate::dump::{Dump, Item, Rows, Survey};
 
-/// Small statements are joined up to this size: each transaction waits for a replica.
+/// Small statements are merged up to this size, because each commit waits for a replica's acknowledgement.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The rows of one transaction. A table is cut into the same batches in every run.
 pub struct Batch {
     pub rows: Rows,
-    /// File and line of the first row.
+    /// The file and line of the first row.
     pub place: String,
 }
 
-/// A table that is not read to its end.
+/// A table whose rows have not all been read yet.
 struct Unread {
     rows: u64,
     parts: BTreeSet<usize>,
@@ -48,7 +48,7 @@ impl Tables {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One reader. It ends when nothing is left for it, or when `send` returns false.
+    /// Runs one reader, until no table is left for it or `send` returns false.
     pub fn read(&self, dump: &Dump, send: &mut dyn FnMut(Batch) -> bool) -> anyhow::Result<()> {
         let own = RefCell::new(BTreeMap::<String, Unread>::new());
         let mut wants = |table: &str| {
@@ -84,7 +84,7 @@ impl Tables {
     }
 }
 
-/// The batches that are complete with these rows.
+/// Adds rows to their table's open batch, and returns the batches that are now complete.
 fn add(own: &mut BTreeMap<String, Unread>, next: Batch) -> Vec<Batch> {
     let Some((table, mut unread)) = own.remove_entry(&next.rows.table) else {
         return Vec::new();

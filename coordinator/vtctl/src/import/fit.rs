@@ -9,14 +9,14 @@ use vt_vschema::CompiledKeyspace;
 
 use crate::dump::{Definition, Severity, Survey};
 
-/// All its rows would go to the first shard, and could not be spread later. So an empty one is refused as well.
+/// Even an empty table is refused, as all its rows would go to the first shard and could not be redistributed later.
 const NOT_IN_VSCHEMA: &str =
     "is not in the vschema: define how it is sharded with `vtctl vschema apply`";
 
-/// What a keyspace has of the tables that a dump names.
+/// The current state, in the keyspace, of the tables that a dump names.
 #[derive(Debug, Default)]
 pub struct Present {
-    /// With their columns.
+    /// The existing tables, with their column names.
     pub tables: BTreeMap<String, Vec<String>>,
     /// The visible columns and the AUTO_INCREMENT column of the tables that have one.
     pub numbered: BTreeMap<String, (Vec<String>, String)>,
@@ -28,7 +28,7 @@ pub struct Present {
     pub is_resumed: bool,
 }
 
-/// An entry of `Present::numbered`, from `Field` and `Extra` of SHOW COLUMNS.
+/// Builds an entry of `Present::numbered` from the `Field` and `Extra` columns of SHOW COLUMNS.
 pub(super) fn numbered(names: &[String], extras: &[String]) -> Option<(Vec<String>, String)> {
     let mut columns = names.iter().zip(extras);
     let visible = columns
@@ -56,7 +56,7 @@ pub(super) fn skipped(definition: &Definition, error: &anyhow::Error) -> String 
     }
 }
 
-/// Adds the remarks, and takes out the definitions that cannot come.
+/// Checks the dump against the keyspace: adds remarks to `survey`, and removes the definitions that cannot be imported.
 pub fn judge(
     survey: &mut Survey,
     keyspace: &str,
@@ -72,7 +72,7 @@ pub fn judge(
             defined.insert(definition.name.clone(), definition.columns.clone());
         }
         match refusal(&definition, keyspace, vschema) {
-            // The statement would not run, and the table would stay without the rows that it selects.
+            // The CREATE TABLE would be skipped, so the table would not get the rows that the statement selects.
             _ if is_there && definition.involves_others => survey.remark(
                 Severity::Obstacle,
                 format!(
@@ -118,7 +118,7 @@ pub fn judge(
     }
 }
 
-/// What a router would answer.
+/// The error with which a router would refuse this definition, if any.
 pub(super) fn refusal(
     definition: &Definition,
     keyspace: &str,
@@ -132,7 +132,7 @@ pub(super) fn refusal(
     read.err().map(|why| why.to_string())
 }
 
-/// Why a table cannot take its rows.
+/// The reason why the dump's rows cannot be loaded into a table, if any.
 fn obstacle(
     table: &str,
     columns: Option<&Vec<String>>,

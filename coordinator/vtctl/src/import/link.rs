@@ -12,18 +12,18 @@ use crate::{
     login::{CONNECT_TIMEOUT, connect},
 };
 
-/// To count or index a large table takes long.
+/// The statement timeout is long because counting or indexing a large table is slow.
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// Servers warn so of every `_binary` string, and store it as it is.
+/// MySQL's "invalid character string" warning. Every `_binary` string raises it, but is still stored unchanged.
 const NOT_TEXT: u16 = 1300;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Link {
     login: Login,
     keyspace: String,
-    /// For how long an interruption is waited out.
+    /// How long to keep retrying after a transient error.
     patience: Duration,
-    /// With its settings, if they are known.
+    /// The open connection, with its session settings if they are known.
     session: Option<(Conn, Option<Settings>)>,
 }
 
@@ -31,15 +31,15 @@ pub fn server_error(error: &anyhow::Error) -> Option<&ServerError> {
     error.downcast_ref()
 }
 
-/// Whether the same statement would get the same error again. Not so with a shutdown, lock waits, a server that was closed or killed,
-/// and the router's words for a primary that moves.
+/// Whether a retry would get the same error. False for a shutdown, lock timeout, deadlock, read-only server or killed
+/// query, and for the router's errors during a change of primary.
 pub fn is_refusal(error: &anyhow::Error) -> bool {
     server_error(error)
         .is_some_and(|it| !matches!(it.code, 1053 | 1205 | 1213 | 1290 | 1317 | 9001..=9006))
 }
 
 impl Link {
-    /// Logs in at once, so that a wrong address or password is told at once.
+    /// Logs in immediately, so that a wrong address or password is reported early.
     pub async fn open(login: Login, keyspace: &str, patience: Duration) -> anyhow::Result<Self> {
         let mut link = Self {
             login,
@@ -51,7 +51,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Another session of the same user. It logs in with its first statement, and waits for a keyspace that is new.
+    /// Creates another session of the same user. It logs in on first use, and waits for a new keyspace to appear.
     pub fn in_keyspace(&self, keyspace: &str) -> Self {
         Self {
             login: self.login.clone(),
@@ -61,7 +61,7 @@ impl Link {
         }
     }
 
-    /// One attempt. After an error the session is gone, and its transaction with it.
+    /// Runs a statement without retrying. Any error closes the session, which rolls back its transaction.
     pub async fn send(&mut self, settings: &Settings, sql: &[u8]) -> anyhow::Result<Vec<Row>> {
         let sent = self.send_in_session(settings, sql).await;
         if sent.is_err() {
@@ -70,7 +70,7 @@ impl Link {
         sent
     }
 
-    /// One attempt. The session outlives an error that a server has answered with.
+    /// Runs a statement without retrying. The session stays open if the server returns an error.
     pub async fn send_in_session(
         &mut self,
         settings: &Settings,
@@ -104,7 +104,7 @@ impl Link {
         rows
     }
 
-    /// Of the last statement, which had these settings.
+    /// The first warning of the last statement, which ran with these settings.
     pub async fn first_warning(&mut self, settings: &Settings) -> anyhow::Result<Option<String>> {
         let count = self.session.as_ref().map_or(0, |(it, _)| it.get_warnings());
         if count == 0 {
@@ -117,7 +117,7 @@ impl Link {
         Ok(first.map(|(.., text)| text))
     }
 
-    /// Waits before the next attempt, or gives the error back. `since` is when the first attempt failed.
+    /// Sleeps before a retry, or returns the error if it is permanent or the first failure (`since`) is too long ago.
     pub async fn outwait(
         &self,
         error: anyhow::Error,
@@ -130,7 +130,7 @@ impl Link {
         Ok(())
     }
 
-    /// For a statement that does no harm when it runs twice.
+    /// Runs a statement, and retries it after transient errors. The statement must be safe to run twice.
     pub async fn repeat(&mut self, settings: &Settings, sql: &[u8]) -> anyhow::Result<Vec<Row>> {
         let mut since = None;
         loop {
@@ -141,12 +141,12 @@ impl Link {
         }
     }
 
-    /// Likewise, with the usual settings.
+    /// Like `repeat`, with the default settings.
     pub async fn ask(&mut self, sql: &str) -> anyhow::Result<Vec<Row>> {
         self.repeat(&Settings::default(), sql.as_bytes()).await
     }
 
-    /// The answer to a question for one number.
+    /// Runs a query that returns a single number.
     pub async fn number(&mut self, sql: &str) -> anyhow::Result<u64> {
         let rows = self.ask(sql).await?;
         let number = rows.first().and_then(|row| row.get_opt(0)?.ok());

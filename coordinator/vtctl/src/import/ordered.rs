@@ -19,7 +19,7 @@ use crate::{
 };
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// So many statements have their first warning listed.
+/// The maximum number of statements whose first warning is listed.
 const WARNINGS_MAX: usize = 20;
 
 impl Import<'_> {
@@ -94,7 +94,7 @@ impl Import<'_> {
         session: &mut Link,
         definition: &Definition,
     ) -> anyhow::Result<()> {
-        // What a router would refuse is among the remarks already.
+        // Skip a definition that a router would refuse: a remark already reports it.
         if fit::refusal(definition, &self.dump.keyspace, self.vschema.as_ref()).is_some() {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl Import<'_> {
         let Err(error) = session.send_in_session(&settings, &definition.sql).await else {
             return Ok(());
         };
-        // Only a table that was there before may have what an ALTER TABLE adds.
+        // An "already exists" error from ALTER TABLE is tolerated only if the table existed before the import.
         let may_exist = definition.thing != ObjectKind::Index
             || self.present.tables.contains_key(&definition.table);
         if may_exist && link::server_error(&error).is_some_and(|it| EXISTS.contains(&it.code)) {
@@ -118,7 +118,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// The dump's INSERTs do not say how many rows there are in the end.
+    /// Counts the rows of the imported tables, because the final counts cannot be derived from the dump's INSERTs.
     async fn count_rows(&mut self) -> anyhow::Result<()> {
         let mut tables = BTreeSet::new();
         for row in self.link.ask("SHOW FULL TABLES").await? {
@@ -142,7 +142,7 @@ impl Import<'_> {
     }
 }
 
-/// Returns the statement's first warning, if that is wanted.
+/// Runs a statement, and returns its first warning if `wants_warning` is set.
 async fn run(
     session: &mut Link,
     settings: &Settings,

@@ -13,14 +13,14 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Between an agent's look at its mysqld and the arrival of its report.
+/// The time allowed between an agent's check of its mysqld and the arrival of its report.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 pub struct Replicas<'a> {
     pub client: &'a mut Client,
     pub sets: Vec<String>,
     pub lag_max: Duration,
-    /// How long a replica may stand still.
+    /// How long to wait for a replica that makes no progress.
     pub patience: Duration,
 }
 
@@ -28,7 +28,7 @@ fn executed(tablet: &Tablet) -> Option<GtidSet> {
     tablet.report.as_ref()?.gtid_executed.as_ref()?.parse().ok()
 }
 
-/// Of a replica that is applying.
+/// The replication lag of a tablet that is connected and has both replication threads running.
 fn lag(tablet: &Tablet) -> Option<Duration> {
     let replication = tablet.report.as_ref()?.replication.as_ref()?;
     let is_applying = tablet.connected && replication.io == "on" && replication.sql == "on";
@@ -39,7 +39,8 @@ fn lag(tablet: &Tablet) -> Option<Duration> {
 }
 
 impl Replicas<'_> {
-    /// A replica that needs a pause. Nobody while the coordinators are away: rows do not need them.
+    /// Finds a replica that lags so much that the import should pause. Returns `None` if the coordinators are
+    /// unreachable, because loading rows does not need them.
     pub(super) async fn late(&mut self) -> Option<String> {
         for set in &self.sets {
             let mut tablets = fetch_set(self.client, set).await.ok()?.tablets.into_iter();
@@ -50,7 +51,7 @@ impl Replicas<'_> {
         None
     }
 
-    /// Waits until every tablet that is heard has what its primary has now, and says what that is.
+    /// Waits until each connected tablet has applied its primary's current GTID set. Returns the union of those sets.
     pub async fn wait_for_all(&mut self, survey: &mut Survey) -> anyhow::Result<GtidSet> {
         let mut all = GtidSet::new();
         let (began, mut progress) = (Instant::now(), Progress::quietly());

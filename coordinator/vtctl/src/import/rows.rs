@@ -29,22 +29,22 @@ use crate::{
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Bytes of rows.
+/// The import's progress, in bytes of rows.
 #[derive(Default)]
 struct Done {
     loaded: AtomicU64,
-    /// By an earlier run.
+    /// Bytes that an earlier run had already loaded.
     found: AtomicU64,
 }
 
-/// One session, and its tables.
+/// Loads the rows of some tables through one session.
 struct Loader {
     link: Link,
     /// The rows that each table had at the start.
     found: Arc<BTreeMap<String, u64>>,
     may_write: watch::Receiver<bool>,
     done: Arc<Done>,
-    /// The first of each table.
+    /// The first warning for each table.
     warnings: BTreeMap<String, String>,
 }
 
@@ -183,7 +183,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Not by autocommit: an INSERT whose session is gone must not commit after the rows were counted.
+    /// Inserts rows in an explicit transaction. With autocommit, the INSERT of a lost session could commit after the
+    /// rows were counted.
     async fn commit(&mut self, rows: &Rows) -> anyhow::Result<()> {
         let (link, settings) = (&mut self.link, &rows.settings);
         link.send(settings, b"BEGIN").await?;
@@ -197,13 +198,13 @@ impl Loader {
     }
 }
 
-/// A locking read waits for a commit that is still under way.
+/// Counts a table's rows with a locking read, which waits for any commit that is still in progress.
 async fn settled_count(link: &mut Link, table: &str) -> anyhow::Result<u64> {
     link.number(&format!("SELECT COUNT(*) FROM {} FOR SHARE", quoted(table)))
         .await
 }
 
-/// Whether a table of `count` rows has these, which follow `before` others in the dump.
+/// Whether a table with `count` rows already contains this batch, which follows `before` rows in the dump.
 fn is_there(rows: &Rows, before: u64, count: u64) -> anyhow::Result<bool> {
     match count {
         _ if count == before => Ok(false),

@@ -124,7 +124,7 @@ fn import_takes_a_keyspace_and_files() -> anyhow::Result<()> {
         ("--keyspace shop - b.sql", Ok("- b.sql")),
         ("--keyspace shop dump", Ok("dump")),
         ("--keyspace shop a.sql b.sql", Ok("a.sql b.sql")),
-        // A valid name of a keyspace, but this crate has such a directory.
+        // `src` is a valid keyspace name, but is also a directory of this crate.
         ("--keyspace shop src b.sql", Ok("src b.sql")),
         ("shop a.sql --keyspace shop", Ok("a.sql")),
         ("shop a.sql --keyspace other", Err(TWO)),
@@ -140,7 +140,7 @@ fn import_takes_a_keyspace_and_files() -> anyhow::Result<()> {
 }
 
 #[test]
-fn tables_are_qualified_or_take_the_flag() -> anyhow::Result<()> {
+fn table_names_are_qualified_or_use_the_keyspace_flag() -> anyhow::Result<()> {
     let mixed = "two different keyspaces were given: 'shop' and 'other'";
     for (form, refusal) in [
         ("shop.a shop.b", None),

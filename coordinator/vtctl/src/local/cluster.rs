@@ -14,57 +14,57 @@ use crate::{
     pki::Pki,
 };
 
-/// Names the local cluster; its presence makes a directory ours.
+/// The settings file of a local cluster. Its presence marks a directory as managed by `vtctl local`.
 pub const SETTINGS_FILE: &str = "vtctl.toml";
-/// Ports are given out in tens within hundreds.
+/// The limit follows from the port layout: each member gets 10 ports out of a block of 100.
 pub const MEMBERS_MAX: u16 = 9;
-/// Names of further replica sets.
+/// The names of the replica sets after the first.
 const FURTHER_SETS: [&str; 3] = ["second", "third", "fourth"];
-/// Each write is acknowledged by a second tablet.
+/// Two tablets are needed, because a replica must acknowledge each write.
 pub const TABLETS_MIN: u16 = 2;
 /// All ports lie within this distance above the base.
 pub const PORT_SPAN: u16 = 400;
-/// Uids of tablets count up from here.
+/// The uid of the first tablet. The others follow consecutively.
 const UID_FIRST: u32 = 100;
-/// The longest path of a unix socket, less the agent's longest socket name.
+/// The maximum length of a Unix socket path, minus the agent's longest socket name.
 const DATA_PATH_LENGTH_MAX: usize = 107 - "/mysql.sock.lock".len();
 /// Everything listens on loopback only.
 pub const HOST: &str = "127.0.0.1";
-/// The operator whose certificate vtctl uses here.
+/// The operator name in the certificate that vtctl uses for a local cluster.
 pub const OPERATOR: &str = "local";
 /// The user that may connect to the routers.
 pub const USER: &str = "app";
 
-/// How ports follow from the base, for `--help`.
+/// The `--help` text that explains how ports are derived from the base port.
 pub const PORTS_HELP: &str = "\
 Ports, with B = --base-port and n counting from 0:
   coordinator n  B+100+10n gRPC, +1 status page and metrics
   tablet n       B+201+10n status page and metrics, B+206+10n mysqld, B+306+10n router";
 
-/// What was asked for when the cluster was made.
+/// The options with which the local cluster was created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
     pub coordinators: u16,
-    /// Of each replica set.
+    /// The number of tablets in each replica set.
     pub tablets: u16,
     pub base_port: u16,
-    /// The first one's name.
+    /// The name of the first replica set.
     pub replica_set: String,
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub replica_sets: u16,
     pub cell: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mysql_prefix: Option<PathBuf>,
-    /// Its programs have certificates; false: they speak plaintext.
+    /// Whether the cluster's programs use TLS certificates rather than plaintext.
     #[serde(default)]
     pub tls: bool,
-    /// The coordinators, once their group differs from the one that was made.
+    /// The current coordinators. Only set once the membership has changed since the cluster was created.
     #[serde(rename = "seats", default, skip_serializing_if = "Vec::is_empty")]
     pub changed_group: Vec<LocalCoordinator>,
 }
 
-/// One coordinator. Its pages are on the port after this one.
+/// A coordinator's id and gRPC port. Its HTTP pages are on the next port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalCoordinator {
     pub id: u16,
@@ -92,7 +92,7 @@ fn one() -> u16 {
     1
 }
 
-/// Versions before this one know of no others.
+/// A count of 1 is omitted from the settings file, because older versions support only one replica set.
 fn is_one(count: &u16) -> bool {
     *count == 1
 }
@@ -108,20 +108,20 @@ impl Settings {
             .collect()
     }
 
-    /// How many tablets there are.
+    /// The number of tablets in all replica sets together.
     pub fn all_tablets(&self) -> u16 {
         self.tablets.saturating_mul(self.replica_sets)
     }
 }
 
-/// The settings file: the addresses for whoever looks for coordinators, and the settings they follow from.
+/// The settings file: the coordinators' addresses for clients, and the settings from which they are derived.
 #[derive(Debug, Serialize, Deserialize)]
 struct SettingsFile {
     coordinators: Vec<String>,
     local: Settings,
 }
 
-/// A cluster in a directory.
+/// A local cluster: its directory and its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     pub dir: PathBuf,
@@ -152,7 +152,7 @@ pub enum MemberKind {
 }
 
 impl Member {
-    /// Whom its certificate names.
+    /// The role and name in this member's certificate.
     pub fn holder(&self) -> (Role, String) {
         match &self.kind {
             MemberKind::Coordinator { id, .. } => (Role::Coordinator, id.to_string()),
@@ -162,7 +162,7 @@ impl Member {
 }
 
 impl MemberKind {
-    /// The ports that the process itself listens on; mysqld's is the guard's matter.
+    /// The ports that the process itself listens on. mysqld's port is excluded, because the guard runs mysqld.
     pub fn ports(&self) -> Vec<u16> {
         match self {
             MemberKind::Coordinator { grpc, http, .. } => vec![*grpc, *http],
@@ -170,7 +170,7 @@ impl MemberKind {
         }
     }
 
-    /// Where its status page and metrics are.
+    /// The port of the member's status page and metrics.
     pub fn http(&self) -> u16 {
         match self {
             MemberKind::Coordinator { http, .. } | MemberKind::Agent { http, .. } => *http,
@@ -179,7 +179,7 @@ impl MemberKind {
 }
 
 impl Cluster {
-    /// The cluster of a directory; none if there is none.
+    /// Loads the cluster in `dir`. Returns `None` if there is no settings file.
     pub fn load(dir: &Path) -> anyhow::Result<Option<Self>> {
         let path = dir.join(SETTINGS_FILE);
         let text = match fs::read_to_string(&path) {
@@ -203,7 +203,7 @@ impl Cluster {
         Ok(Some(cluster))
     }
 
-    /// The contents of its settings file.
+    /// The contents of the cluster's settings file.
     pub fn settings_text(&self) -> anyhow::Result<String> {
         let file = SettingsFile {
             coordinators: self.coordinator_addresses(),
@@ -266,7 +266,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Where the coordinators serve, as `host:port`.
+    /// The coordinators' addresses, as `host:port`.
     pub fn coordinator_addresses(&self) -> Vec<String> {
         self.local_coordinators()
             .into_iter()
@@ -285,14 +285,12 @@ impl Cluster {
         }
     }
 
-    /// The coordinators.
     pub fn coordinators(&self) -> impl Iterator<Item = Member> + '_ {
         self.local_coordinators()
             .into_iter()
             .map(LocalCoordinator::member)
     }
 
-    /// The agents.
     pub fn agents(&self) -> impl Iterator<Item = Member> + '_ {
         (0..self.settings.all_tablets()).map(|index| {
             let alias = self.alias(index);
@@ -317,7 +315,7 @@ impl Cluster {
         self.coordinators().chain(self.agents()).collect()
     }
 
-    /// Where the first router listens.
+    /// The port of the first router.
     pub fn router_port(&self) -> u16 {
         self.settings.base_port + 306
     }
@@ -343,12 +341,12 @@ impl Cluster {
         }
     }
 
-    /// Where its certificates are.
+    /// The directory of the cluster's certificates.
     pub fn pki_dir(&self) -> PathBuf {
         self.dir.join("pki")
     }
 
-    /// The files of one of its programs; none in plaintext.
+    /// The TLS files of a member, or `None` if the cluster uses plaintext.
     pub fn tls(&self, member: &Member) -> Option<TlsFiles> {
         let (role, name) = member.holder();
         self.settings
@@ -356,7 +354,7 @@ impl Cluster {
             .then(|| Pki::files_of(&self.pki_dir(), role, &name))
     }
 
-    /// The files with which vtctl asks its coordinators; none in plaintext.
+    /// The TLS files with which vtctl connects to the coordinators, or `None` if the cluster uses plaintext.
     pub fn operator_tls(&self) -> Option<TlsFiles> {
         self.settings
             .tls
@@ -385,7 +383,7 @@ impl Cluster {
         self.dir.join("config/users.toml")
     }
 
-    /// What the `mysql` client reads to connect to the first router.
+    /// The option file that the `mysql` client reads to connect to the first router.
     pub fn client_file(&self) -> PathBuf {
         self.dir.join("client.cnf")
     }
@@ -397,7 +395,7 @@ pub mod tests {
 
     use super::*;
 
-    /// A cluster that nobody starts.
+    /// A cluster definition for tests. Its processes are never started.
     pub fn cluster(dir: &Path) -> Cluster {
         Cluster {
             dir: dir.to_owned(),
@@ -416,7 +414,7 @@ pub mod tests {
     }
 
     #[test]
-    fn settings_are_kept() {
+    fn settings_are_saved_and_loaded_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(Cluster::load(dir.path()).unwrap(), None);
         let cluster = cluster(dir.path());
@@ -431,7 +429,7 @@ pub mod tests {
     }
 
     #[test]
-    fn ports_never_meet_and_stay_in_their_span() {
+    fn ports_are_unique_and_within_the_port_span() {
         let mut cluster = cluster(Path::new("/c"));
         cluster.settings.tablets = MEMBERS_MAX;
         cluster.settings.coordinators = 5;
@@ -454,7 +452,7 @@ pub mod tests {
     }
 
     #[test]
-    fn useless_settings_are_refused() {
+    fn invalid_cluster_settings_are_refused() {
         type Break = fn(&mut Cluster);
         let cases: [(&str, Break); 8] = [
             ("3 replica sets", |c| {

@@ -21,11 +21,11 @@ use crate::{
     pki::{self, LEAF_DAYS, Pki, Request, authority::Authority},
 };
 
-/// 26 characters of 36: 134 bits.
+/// 26 characters from an alphabet of 36 give 134 bits of entropy.
 const PASSWORD_LENGTH: usize = 26;
 const PASSWORD_CHARACTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Writes every file of a new cluster; the settings last, so that a directory is ours only once it is whole.
+/// Writes all files of a new cluster. The settings file is last, so an incomplete directory is not taken for a cluster.
 pub fn write_all(cluster: &Cluster) -> anyhow::Result<()> {
     for folder in ["config", "data", "log", "run"] {
         make_dir(&cluster.dir.join(folder))?;
@@ -61,7 +61,7 @@ fn config_of(cluster: &Cluster, member: &Member) -> Table {
     }
 }
 
-/// Gives new members their files, and tells the agents' files where the coordinators are. What people changed by hand stays.
+/// Writes new members' files, and updates the coordinators' addresses in the agents' files. Manual edits are kept.
 pub fn write_coordinators(cluster: &Cluster) -> anyhow::Result<()> {
     for member in cluster.members() {
         let path = cluster.config_file(&member);
@@ -103,7 +103,7 @@ pub fn write_coordinators(cluster: &Cluster) -> anyhow::Result<()> {
     )
 }
 
-/// A CA of its own and a certificate for each program and for vtctl.
+/// Creates the cluster's CA, and a certificate for each member and for vtctl.
 fn make_certificates(cluster: &Cluster) -> anyhow::Result<()> {
     let pki = Pki::init(&cluster.pki_dir(), &Authority::new()?)?;
     for member in cluster.members() {
@@ -130,13 +130,13 @@ fn issue(pki: &Pki, (role, name): (Role, String), hosts: Vec<String>) -> anyhow:
     pki.issue(&request).map(drop)
 }
 
-/// Makes a directory that only its owner enters, with those above it.
+/// Creates a directory and its parents, accessible only to the owner.
 pub fn make_dir(path: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
-/// Writes a file whole: under another name first, so that nobody ever reads a part of it.
+/// Writes a file atomically, by renaming a temporary file, so that readers never see a partial one.
 pub fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
     let context = || format!("cannot write {}", path.display());
     let fresh = path.with_extension("new");
@@ -207,7 +207,7 @@ fn coordinator_config(cluster: &Cluster, member: &Member) -> Table {
     config
 }
 
-/// How it speaks with others: with its certificate, or in plaintext.
+/// Adds the TLS files to a member's configuration, or `plaintext = true` if there are none.
 fn add_tls(config: &mut Table, files: Option<TlsFiles>) {
     let (key, value) = match files {
         None => ("plaintext", true.into()),
@@ -245,7 +245,7 @@ fn agent_config(cluster: &Cluster, member: &Member) -> Table {
     if let Some(prefix) = &cluster.settings.mysql_prefix {
         server.insert("prefix".to_owned(), path_value(prefix));
     }
-    // Fresh data, which every local tablet begins with.
+    // A cache for the freshly initialized MySQL data that every local tablet starts from.
     if let Some(cache) = user_dir("XDG_CACHE_HOME", ".cache") {
         let dir = cache.join("vitrail/data");
         server.insert("template_dir".to_owned(), path_value(&dir));
@@ -298,7 +298,7 @@ mod tests {
     use crate::local::login::Login;
 
     #[test]
-    fn secrets_are_for_the_owner_alone() {
+    fn files_with_secrets_are_readable_only_by_their_owner() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = cluster(dir.path());
         write_all(&cluster).unwrap();
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_file_is_read_back() {
+    fn the_generated_client_option_file_parses_to_the_same_login() {
         let cluster = cluster(Path::new("/c"));
         let expected = Login {
             user: "app".to_owned(),
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn configurations_name_every_member() {
+    fn member_configurations_have_the_right_ids_and_addresses() {
         let cluster = cluster(Path::new("/c"));
         let members = cluster.members();
         let coordinator = coordinator_config(&cluster, &members[1]);

@@ -13,17 +13,17 @@ use super::process::ProcessId;
 /// Names of the guard's files in the agent's data directory.
 const SOCKET_FILE: &str = "guard.sock";
 const STATE_FILE: &str = "guard.json";
-/// The guard answers from memory; a slow one hangs.
+/// The guard answers from memory, so one that takes longer than this is hung.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest answer that is read.
+/// The maximum size of a response from the guard.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
-/// How a guard and its mysqld stand.
+/// The status of a guard and its mysqld.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuardStatus {
     pub guard: Option<ProcessId>,
     pub mysqld: Option<ProcessId>,
-    /// What is known of its latest exit, while it is down.
+    /// How mysqld last exited, if it is down.
     pub last_exit: Option<String>,
 }
 
@@ -51,7 +51,7 @@ struct Exit {
     how: String,
 }
 
-/// What the guard keeps on disk: enough to find a mysqld whose guard is gone.
+/// The guard's state file, which is enough to find a mysqld whose guard has exited.
 #[derive(Default, Deserialize)]
 struct State {
     process: Option<ProcessMark>,
@@ -63,7 +63,7 @@ struct ProcessMark {
     start_ticks: u64,
 }
 
-/// Asks the guard of this agent's data directory; without an answer, what its state file and `/proc` tell.
+/// Queries the guard of this agent's data directory. If it does not answer, falls back to its state file and `/proc`.
 pub async fn status(data_dir: &Path) -> GuardStatus {
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, ask(data_dir)).await;
     match answer {
@@ -108,8 +108,8 @@ fn orphan(data_dir: &Path) -> Option<ProcessId> {
     ProcessId::of(process.pid).filter(|mark| mark.start_ticks == process.start_ticks)
 }
 
-/// Ends guard and mysqld within the limit: by the guard where there is one, since it knows when a clean shutdown would
-/// acknowledge too much. Says whether anything had to be killed.
+/// Stops the guard and mysqld, with a timeout. The guard, if any, is stopped first: it knows when a clean shutdown of
+/// mysqld would wrongly acknowledge writes. Returns whether a process had to be killed.
 pub async fn end(data_dir: &Path, limit: Duration) -> anyhow::Result<bool> {
     let status = status(data_dir).await;
     let mut killed = false;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_guard_says_how_it_stands() {
+    async fn the_guards_response_gives_the_mysqld_pid_or_its_last_exit() {
         let down = r#"{"status":{"guard_pid":1,"incarnation":2,"server":{"state":"down"},"last_exit":{"incarnation":2,"code":null,"signal":9,"how":"killed by signal 9"}}}"#;
         let status = answer(down).await;
         assert_eq!(status.last_exit.as_deref(), Some("killed by signal 9"));

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use super::cluster::Cluster;
 use crate::failure::{Failure, Kind};
 
-/// Takes the lock of a cluster whose directory is there; it holds until the file is dropped.
+/// Locks a cluster whose directory exists. The lock is held until the returned file is dropped.
 pub fn take(cluster: &Cluster) -> anyhow::Result<File> {
     let path = cluster.dir.join("lock");
     let open = File::options()

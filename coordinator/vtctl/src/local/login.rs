@@ -7,19 +7,19 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 
 pub use crate::router_tls::RouterTls;
 
-/// A server that is there answers by then.
+/// The connect timeout. A running server answers within this time.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// Sessions that a fault left behind have ended by then.
+/// How long to retry after "too many connections". Sessions left over from a failure have ended by then.
 const CROWDED_TIME_MAX: Duration = Duration::from_secs(30);
 const CROWDED_PAUSE: Duration = Duration::from_millis(200);
-/// Of all accounts together, and of this one.
+/// MySQL's "too many connections" errors: for the whole server, and for one account.
 const TOO_MANY_CONNECTIONS: [u16; 2] = [1040, 1203];
-/// Largest packet of the server's answer.
+/// The largest packet accepted from the server.
 const PACKET_BYTES_MAX: usize = 64 << 20;
-/// Seconds after which a server ends a session that says nothing.
+/// The `wait_timeout`: seconds after which a server closes an idle session.
 const IDLE_SECONDS_MAX: usize = 28_800;
 
-/// The router's user and where to connect, as a client file of MySQL spells it.
+/// The credentials and address for a router, as in a MySQL option file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
@@ -30,7 +30,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// Reads `[client]` of such a file; what it does not know is skipped.
+    /// Parses the `[client]` group of a MySQL option file. Unknown options are ignored.
     pub fn parse(text: &str) -> Self {
         let mut file = Self::default();
         for (_, key, value) in vt_proto::text::options(text).filter(|it| it.0 == "client") {
@@ -54,7 +54,7 @@ impl Login {
         }
     }
 
-    /// Options for a connection with this login, without its TLS.
+    /// The connection options for this login, without the TLS settings.
     pub fn options(&self, database: Option<&str>) -> Opts {
         OptsBuilder::default()
             .ip_or_hostname(self.host.clone())
@@ -63,13 +63,13 @@ impl Login {
             .pass(Some(self.password.clone()))
             .db_name(database.map(str::to_owned))
             .prefer_socket(false)
-            // Given, so that the client does not ask the server for them.
+            // Set explicitly, so that the client library does not query the server for these values.
             .max_allowed_packet(Some(PACKET_BYTES_MAX))
             .wait_timeout(Some(IDLE_SECONDS_MAX))
             .into()
     }
 
-    /// Connects once.
+    /// Connects without retrying.
     pub async fn connect_once(&self, database: Option<&str>) -> anyhow::Result<Conn> {
         let options = self.options(database);
         let connecting = Box::pin(self.tls.connect(&options));
@@ -79,7 +79,7 @@ impl Login {
             .with_context(|| format!("cannot connect to {}:{}", self.host, self.port))
     }
 
-    /// Connects. A server without a free connection is tried again.
+    /// Connects, and retries while the server reports too many connections.
     pub async fn connect(&self, database: Option<&str>) -> anyhow::Result<Conn> {
         let deadline = Instant::now() + CROWDED_TIME_MAX;
         loop {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_client_group_counts() {
+    fn only_the_client_group_of_an_option_file_is_read() {
         let file = Login::parse(
             "[mysqld]\nport=1\n[client]\nport = 7\npassword=\"s=cret\"\n#x\n[x]\nport=2",
         );

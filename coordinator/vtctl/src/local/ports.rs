@@ -6,12 +6,12 @@ use tokio::time::{Instant, sleep};
 
 use super::cluster::HOST;
 
-/// How long a process that was killed may keep its ports: its first thread is gone before its last one is.
+/// How long a killed process may still hold its ports: its main thread exits before its last thread does.
 const CLOSING_MAX: Duration = Duration::from_secs(3);
-/// Between two looks.
+/// The interval between checks of the ports.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Those of the ports that somebody else listens on, or that may not be used.
+/// Returns the ports that cannot be bound, because they are in use or not permitted.
 pub fn taken(ports: impl IntoIterator<Item = u16>) -> Vec<(u16, io::Error)> {
     let try_port = |port| {
         TcpListener::bind((HOST, port))
@@ -21,7 +21,7 @@ pub fn taken(ports: impl IntoIterator<Item = u16>) -> Vec<(u16, io::Error)> {
     ports.into_iter().filter_map(try_port).collect()
 }
 
-/// Those that are taken even when processes that have just ended had time to close theirs.
+/// Returns the ports that are still in use after exiting processes have had time to close theirs.
 pub async fn still_taken(ports: &[u16]) -> Vec<(u16, io::Error)> {
     let end = Instant::now() + CLOSING_MAX;
     loop {
@@ -41,13 +41,13 @@ mod tests {
     async fn a_port_that_is_being_closed_is_waited_for() {
         let holder = TcpListener::bind((HOST, 0)).unwrap();
         let ports = [holder.local_addr().unwrap().port()];
-        // The first look comes before the port is closed.
+        // The first check runs before the port is closed.
         let (still, ()) = tokio::join!(still_taken(&ports), async move { drop(holder) });
         assert!(still.is_empty(), "{still:?}");
     }
 
     #[test]
-    fn a_taken_port_is_seen() {
+    fn a_port_in_use_is_reported_as_taken() {
         let holder = TcpListener::bind((HOST, 0)).unwrap();
         let port = holder.local_addr().unwrap().port();
         assert_eq!(taken([port]).len(), 1);

@@ -17,32 +17,32 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The first word by which this program asks itself to become a daemon.
+/// The first argument with which vtctl re-executes itself to start a daemon.
 pub const DETACH_COMMAND: &str = "__detach";
-/// Between two looks at an ending process.
+/// The interval between checks of whether a process has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// After SIGKILL the kernel only has to clean up.
+/// How long to wait after SIGKILL, when the kernel only has to clean up.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much of a log's end is looked at for its last lines.
+/// How many bytes at the end of a log are read to find its last lines.
 const LOG_TAIL_BYTES: u64 = 8 << 10;
 const LOG_TAIL_LINES: usize = 6;
 
-/// What tells a process from another that got the same number later.
+/// Identifies a process, even if its pid is reused later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessId {
     pub pid: i32,
-    /// Since the host's start, in the kernel's clock ticks.
+    /// The process's start time, in clock ticks since boot.
     pub start_ticks: u64,
-    /// The kernel's boot id: start times begin anew with each.
+    /// The kernel's boot id, needed because start times are relative to each boot.
     pub boot_id: String,
 }
 
 impl ProcessId {
-    /// The mark of the process that has this number now.
+    /// Identifies the running process that has this pid now.
     pub fn of(pid: i32) -> Option<Self> {
         let (state, start_ticks) = stat(pid)?;
         let boot_id = boot_id();
-        // A zombie has ended; its number is only kept until somebody asks how.
+        // A zombie has already exited. Its pid only remains until its parent reaps it.
         (state != 'Z' && state != 'X').then_some(Self {
             pid,
             start_ticks,
@@ -68,7 +68,7 @@ impl ProcessId {
         }
     }
 
-    /// SIGTERM, and SIGKILL after the time limit. Says whether the process had to be killed.
+    /// Sends SIGTERM, then SIGKILL after `limit`. Returns whether the process had to be killed.
     pub async fn end(&self, limit: Duration) -> anyhow::Result<bool> {
         self.signal(Signal::SIGTERM)?;
         if self.gone_within(limit).await {
@@ -83,7 +83,7 @@ impl ProcessId {
         Ok(true)
     }
 
-    /// Waits for its end.
+    /// Waits up to `limit` for the process to exit, and returns whether it did.
     pub async fn gone_within(&self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         while self.alive() {
@@ -95,7 +95,7 @@ impl ProcessId {
         true
     }
 
-    /// Keeps it in a file.
+    /// Writes the process's identity to a pid file.
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
         let text = serde_json::to_string(self).context("cannot write a pid file")?;
         super::files::write(path, 0o644, &text)
@@ -119,10 +119,10 @@ impl ProcessId {
 /// State and start time of a process, from `/proc`.
 fn stat(pid: i32) -> Option<(char, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The program's name stands in parentheses and may itself contain some.
+    // The program name is in parentheses, and may itself contain parentheses.
     let mut fields = text.get(text.rfind(')')? + 1..)?.split_whitespace();
     let state = fields.next()?.chars().next()?;
-    // After the state, the 3rd field, the start time is the 22nd.
+    // The state is field 3, and the start time is field 22.
     let start_ticks = fields.nth(18)?.parse().ok()?;
     Some((state, start_ticks))
 }
@@ -161,7 +161,7 @@ pub fn start(program: &Path, config: &Path, log: &Path) -> anyhow::Result<Proces
     })
 }
 
-/// Becomes the program in a session of its own. Called in a fresh process; returns only when it fails.
+/// Starts a new session (`setsid`) and executes the program. Called in a fresh process; returns only on failure.
 pub fn detach(words: &[std::ffi::OsString]) -> anyhow::Error {
     let Some((program, arguments)) = words.split_first() else {
         return anyhow::anyhow!("nothing to start");
@@ -174,7 +174,7 @@ pub fn detach(words: &[std::ffi::OsString]) -> anyhow::Error {
     anyhow::Error::new(error).context(format!("cannot start {}", PathBuf::from(program).display()))
 }
 
-/// Closes what the caller's caller left open: a daemon that holds somebody's pipe would make its reader wait for ever.
+/// Closes inherited file descriptors. A daemon that kept a pipe open would block the pipe's reader forever.
 fn close_inherited() {
     let Ok(entries) = fs::read_dir("/proc/self/fd") else {
         return;
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_names_one_process_only() {
+    fn a_mark_does_not_match_a_reused_pid_or_another_boot() {
         let own = ProcessId::of(std::process::id().cast_signed()).unwrap();
         assert!(own.alive());
         let reused = ProcessId {
@@ -225,21 +225,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_ended_and_found_gone() {
+    async fn a_stopped_process_is_no_longer_reported_as_alive() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let mark = ProcessId::of(child.id().cast_signed()).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sleep.json");
         mark.save(&path).unwrap();
         assert_eq!(ProcessId::load_alive(&path).unwrap(), Some(mark.clone()));
-        // A zombie counts as gone, so nobody has to wait for the child first.
+        // A zombie counts as exited, so the child need not be reaped first.
         assert!(!mark.end(Duration::from_secs(5)).await.unwrap());
         assert_eq!(ProcessId::load_alive(&path).unwrap(), None);
         child.wait().unwrap();
     }
 
     #[test]
-    fn logs_show_their_end() {
+    fn log_tail_returns_the_last_lines_of_a_log() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let lines: Vec<_> = (0..3_000).map(|n| format!("line {n}")).collect();

@@ -1,4 +1,4 @@
-//! The flags that say how routers are verified, and where the CA comes from without them.
+//! The flags that control how routers' certificates are verified, and the default source of the CA.
 
 use std::{
     env,
@@ -54,7 +54,7 @@ impl RouterTlsArguments {
             _ => cluster_ca(global)?,
         };
         let beside = of_cluster.as_ref().map(|it| it.with_file_name(CA_FILE));
-        // A dangling link must be an error, and not turn verification off.
+        // A dangling symlink must cause an error, not turn verification off.
         let beside = beside.filter(|it| it.symlink_metadata().is_ok());
         let chosen = named(self.router_ca.as_ref(), CA_ENV).or(beside);
         let must_verify = mode.map_or(chosen.is_some(), |it| it == Mode::Verify);

@@ -23,17 +23,17 @@ use vt_tls::{
 use super::{AUTHORITY_DAYS, Request, days, files_in};
 use crate::failure::{Failure, Kind};
 
-/// Certificates are good a little before they are made: clocks of hosts differ.
+/// Certificates are backdated by this much, because the clocks of hosts differ.
 pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 
-/// A certificate that signs others, with its key.
+/// A CA certificate and its private key.
 pub struct Authority {
     certificate: String,
     key: KeyPair,
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new CA.
     pub fn new() -> anyhow::Result<Self> {
         let key =
             KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a key")?;
@@ -54,7 +54,7 @@ impl Authority {
         Ok(Self { certificate, key })
     }
 
-    /// One in files: that of the directory, or the user's own.
+    /// Loads a CA from files: those of the PKI directory, or the user's own.
     pub fn load(certificate: &Path, key: &Path) -> anyhow::Result<Self> {
         let read = |path: &Path| {
             let text = fs::read_to_string(path).map(|text| unmarked(&text).to_owned());
@@ -93,7 +93,7 @@ impl Authority {
         })
     }
 
-    /// Whether what it signs is accepted by those who accept it: key and certificate belong together, and it is a CA.
+    /// Checks that the CA can issue valid certificates: the key matches the certificate, and it is a CA certificate.
     pub fn check(&self) -> anyhow::Result<()> {
         let probe = Request {
             role: Role::Viewer,
@@ -105,7 +105,7 @@ impl Authority {
         let contents = Contents::new(&certificate, &key, &self.certificate);
         let accepted = files_in(Path::new("/")).build(contents);
         let accepted = accepted.map_err(|error| error.what);
-        // Who accepts a certificate as a CA does not ask whether it is one.
+        // TLS verification does not check that a trusted root is a CA certificate, so check it here.
         let is_authority = Leaf::read_pem(self.certificate.as_bytes())
             .map(|leaf| leaf.is_authority)
             .and_then(|is| {
@@ -126,7 +126,7 @@ impl Authority {
         }
     }
 
-    /// A new key and its certificate, in PEM.
+    /// Issues a certificate with a new key. Returns both as PEM.
     pub fn issue(&self, request: &Request) -> anyhow::Result<(String, String)> {
         let key =
             KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("cannot generate a key")?;
@@ -140,7 +140,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        // An agent serves its metrics with it.
+        // An agent also uses its certificate as a server, to serve its metrics.
         if !request.hosts.is_empty() {
             params
                 .extended_key_usages
@@ -151,7 +151,7 @@ impl Authority {
             .map_err(|what| anyhow::anyhow!("the CA's certificate {what}"))?
             .expires();
         params.not_before = (now - CLOCK_SKEW).into();
-        // A certificate is worth nothing after its CA.
+        // A certificate must not outlive its CA.
         params.not_after = (now + request.valid).min(end).into();
         let issuer =
             Issuer::from_ca_cert_pem(&self.certificate, &self.key).context("cannot read the CA")?;
@@ -161,12 +161,12 @@ impl Authority {
         Ok((certificate.pem(), key.serialize_pem()))
     }
 
-    /// In PEM.
+    /// The CA's private key, as PEM.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// In PEM.
+    /// The CA's private key, as PEM.
     pub fn key(&self) -> String {
         self.key.serialize_pem()
     }

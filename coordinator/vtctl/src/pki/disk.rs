@@ -12,17 +12,17 @@ use anyhow::Context as _;
 
 use crate::failure::{Failure, Kind};
 
-/// Makes a directory that only its owner enters, with those above it.
+/// Creates a directory and its parents, accessible only to the owner.
 pub(super) fn make_dir(path: &Path) -> anyhow::Result<()> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
-/// Writes a file whole and flushes it and its directory.
+/// Writes a file atomically, and syncs it and its directory.
 pub(super) fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
     let context = || format!("cannot write {}", path.display());
     let fresh = path.with_extension("new");
-    // What a crash left.
+    // Remove a temporary file left by a crash.
     let _ = fs::remove_file(&fresh);
     let mut file = OpenOptions::new()
         .write(true)
@@ -38,7 +38,7 @@ pub(super) fn write(path: &Path, mode: u32, text: &str) -> anyhow::Result<()> {
     folder.sync_all().with_context(context)
 }
 
-/// The lock of the directory; it holds until the file is dropped.
+/// Locks the PKI directory until the returned file is dropped.
 pub(super) fn lock(dir: &Path) -> anyhow::Result<File> {
     let path = dir.join("lock");
     let open = File::options()

@@ -25,7 +25,7 @@ fn kind<T>(result: anyhow::Result<T>) -> u8 {
 }
 
 #[test]
-fn certificates_say_what_was_asked_and_are_for_their_owner_alone() {
+fn certificates_match_their_request_and_keys_are_readable_only_by_the_owner() {
     let (_dir, pki) = made();
     let hosts = ["db1.example", "10.0.0.1", "::1"];
     let entry = pki
@@ -53,7 +53,7 @@ fn certificates_say_what_was_asked_and_are_for_their_owner_alone() {
 }
 
 #[test]
-fn useless_requests_are_refused() {
+fn invalid_certificate_requests_are_refused() {
     let (_dir, pki) = made();
     for (role, name, hosts) in [
         (Role::Agent, "", &[][..]),
@@ -73,7 +73,7 @@ fn useless_requests_are_refused() {
 }
 
 #[test]
-fn leaves_are_renewed_with_new_keys() {
+fn certificates_are_renewed_with_new_keys() {
     let (_dir, pki) = made();
     let first = pki.issue(&request(Role::Agent, "a", &["db1"])).unwrap();
     let key = fs::read(&first.files.key).unwrap();
@@ -88,11 +88,11 @@ fn leaves_are_renewed_with_new_keys() {
 }
 
 #[test]
-fn the_ca_is_replaced_without_a_moment_of_distrust() {
+fn certificates_stay_trusted_throughout_a_ca_replacement() {
     let (_dir, pki) = made();
     let agent = pki.issue(&request(Role::Agent, "a", &[])).unwrap();
     assert_eq!(kind(pki.finish()), 4);
-    // Everybody who has old files accepts both, and is accepted.
+    // The holder of an old certificate now trusts both CAs, and is still trusted.
     pki.rotate_authority(&Authority::new().unwrap()).unwrap();
     assert_eq!(pki.authorities().unwrap().len(), 2);
     assert_eq!(kind(pki.rotate_authority(&Authority::new().unwrap())), 4);
@@ -111,7 +111,7 @@ fn the_ca_is_replaced_without_a_moment_of_distrust() {
 }
 
 #[test]
-fn a_ca_of_the_user_is_taken_if_it_is_one() {
+fn a_user_supplied_ca_is_accepted_only_if_it_is_valid() {
     let dir = tempfile::tempdir().unwrap();
     let (certificate, key) = (dir.path().join("ca.pem"), dir.path().join("ca.key"));
     let own = Authority::new().unwrap();

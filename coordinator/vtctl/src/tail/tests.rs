@@ -24,7 +24,7 @@ fn changes(reader: &TailReader) -> Vec<Value> {
         .collect()
 }
 
-/// A row of the table with these values and nothing else.
+/// A row of the test table with these values, and NULL in all other columns.
 fn row(values: &[(usize, Value)]) -> Value {
     let mut row: serde_json::Map<_, _> =
         (1..=12).map(|at| (format!("@{at}"), Value::Null)).collect();
@@ -39,7 +39,7 @@ fn change(operation: &str, rows: Value) -> Value {
 }
 
 #[test]
-fn every_transaction_is_told_with_its_changes() {
+fn every_transaction_is_reported_with_its_changes() {
     let reader = read(ALL);
     let names: Vec<_> = reader.transactions.iter().map(|it| &it.gtid).collect();
     let numbered = [":1", ":2", ":3", ":4", ":tagged:1"].map(|end| format!("{SERVER}{end}"));
@@ -97,7 +97,7 @@ fn every_transaction_is_told_with_its_changes() {
 }
 
 #[test]
-fn it_is_the_same_however_it_comes_in_pieces() {
+fn the_result_is_the_same_for_any_input_chunk_size() {
     let whole = changes(&read(ALL));
     for length in [1, 7, 100, 1_000] {
         let (mut reader, mut bytes) = (TailReader::new(ALL), Vec::new());
@@ -112,7 +112,7 @@ fn it_is_the_same_however_it_comes_in_pieces() {
 }
 
 #[test]
-fn no_more_is_told_than_was_asked_for() {
+fn limits_on_transactions_and_rows_are_respected() {
     let reader = read(Limits {
         transactions: 3,
         rows: 3,
@@ -128,7 +128,7 @@ fn no_more_is_told_than_was_asked_for() {
 }
 
 #[test]
-fn a_tail_that_ends_early_is_told_as_far_as_it_goes() {
+fn a_truncated_binary_log_is_read_up_to_the_cut() {
     for cut in [1, 30, 40] {
         let mut reader = TailReader::new(ALL);
         let used = reader.read(&LOG[..LOG.len() - cut]).unwrap();
@@ -138,9 +138,9 @@ fn a_tail_that_ends_early_is_told_as_far_as_it_goes() {
 }
 
 #[test]
-fn what_is_damaged_is_an_error_and_no_panic() {
+fn a_corrupt_binary_log_gives_an_error_and_no_panic() {
     assert!(TailReader::new(ALL).read(b"no binary log").is_err());
-    // Behind the description of the format: there everything has a checksum.
+    // Start after the format description event: from there on, every byte is covered by a checksum.
     for at in 200..LOG.len() {
         let mut log = LOG.to_vec();
         log[at] ^= 0x20;
@@ -151,7 +151,7 @@ fn what_is_damaged_is_an_error_and_no_panic() {
 }
 
 #[test]
-fn a_partial_update_of_json_is_told_as_one_text() {
+fn a_partial_json_update_is_reported_as_one_string() {
     // Operation, path, and a value of type int16.
     let steps: [&[u8]; 2] = [b"\x00\x03$.a\x03\x05\x07\x00", b"\x02\x03$.b"];
     let steps = steps.map(|it| JsonDiff::deserialize((), &mut ParseBuf(it)).unwrap());

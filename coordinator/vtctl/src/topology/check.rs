@@ -17,10 +17,10 @@ use super::{
     Keyspace, ReplicaSet, SchemaChange, Tablet, Topology,
 };
 
-/// One broken rule.
+/// One validation error.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Mistake {
-    /// As in `replica_sets.main.primary`.
+    /// The path of the invalid value, such as `replica_sets.main.primary`.
     pub path: String,
     pub what: String,
 }
@@ -172,7 +172,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Somebody who plays a part in a replica set: there if `needed`, a tablet of that set, and one that may be promoted.
+    /// Checks a field that must be set exactly if `needed`, and must name a promotable tablet of this replica set.
     fn member(&mut self, path: &str, set: &str, alias: Option<&str>, needed: bool) {
         let Some(alias) = alias else {
             if needed {
@@ -255,7 +255,7 @@ impl Checker<'_> {
         }
     }
 
-    /// No two of them at one place, and somebody who votes.
+    /// Checks that tablets and coordinators have distinct addresses, and that at least one coordinator is a voter.
     fn addresses(&mut self) {
         let topology = self.topology;
         let mysql = topology.tablets.iter();

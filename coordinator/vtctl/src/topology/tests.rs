@@ -5,7 +5,7 @@ use vt_proto::wire::{Record, RecordValue};
 
 use super::{check::check, *};
 
-/// A cluster in which everything is right.
+/// A valid topology.
 const GOOD: &str = r#"
 format: vitrail-topology-1
 cluster_id: demo-1
@@ -57,7 +57,7 @@ fn a_good_topology_has_no_mistakes_and_survives_a_round_trip() {
     );
 }
 
-/// What is right, what is written instead, and where that is wrong.
+/// Each case has a text in `GOOD`, its invalid replacement, and the path of the expected error.
 const BROKEN: &[(&str, &str, &str)] = &[
     ("vitrail-topology-1", "other", "format"),
     (
@@ -134,7 +134,7 @@ const BROKEN: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn every_broken_rule_is_told_with_its_path() {
+fn every_validation_error_is_reported_with_its_path() {
     for (good, bad, path) in BROKEN {
         assert!(GOOD.contains(good), "{good}");
         let mistakes = check(&parse(&GOOD.replacen(good, bad, 1)));
@@ -146,7 +146,7 @@ fn every_broken_rule_is_told_with_its_path() {
 }
 
 #[test]
-fn all_mistakes_are_told_at_once_and_a_wrong_shape_by_its_line() {
+fn all_validation_errors_are_reported_together_and_a_parse_error_names_its_line() {
     let bad = GOOD
         .replace("acks: 1", "acks: 0")
         .replace("standing: voter", "standing: x")

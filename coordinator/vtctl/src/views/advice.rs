@@ -4,7 +4,7 @@ use vt_advisor::{Report, Statement, Suggestion};
 
 use crate::output;
 
-/// JSON has all of them, and their whole texts.
+/// The maximum number of statements in the text output. The JSON output has all of them, in full.
 const STATEMENTS_MAX: usize = 20;
 const TEXT_LENGTH_MAX: usize = 300;
 

@@ -15,7 +15,7 @@ use crate::{
 pub mod plan;
 pub mod status;
 
-/// `verified` of `BACKUP_STATE_VERIFIED`.
+/// Shortens a protobuf enum name, for example `BACKUP_STATE_VERIFIED` to `verified`.
 fn word(name: &str) -> String {
     name.splitn(3, '_').last().unwrap_or(name).to_lowercase()
 }
@@ -30,7 +30,7 @@ pub struct Policy {
     pub keep: String,
     pub keep_weekly: u32,
     pub keep_monthly: u32,
-    /// None without an archive.
+    /// How long the binary log archive is kept; `None` if there is no archive.
     pub log: Option<String>,
     pub rto: Option<String>,
     pub lineage: u64,

@@ -4,7 +4,7 @@ use vt_proto::wire;
 
 use crate::output::{duration_text, list, or_dash, table};
 
-/// The cluster and its coordinators.
+/// Formats the cluster and its coordinators as text.
 pub fn text(cluster: &wire::ClusterView) -> String {
     let items = [
         ("cluster", cluster.cluster_id.clone()),

@@ -8,7 +8,7 @@ use vt_proto::wire;
 use super::unless_empty;
 use crate::output::{duration_text, list, or_dash, table};
 
-/// The group as one member, the leader unless it was asked otherwise, knows it.
+/// The Raft group as one member sees it. That member is the leader, unless another was requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Group {
     pub cluster_id: String,
@@ -59,12 +59,11 @@ impl From<wire::ListCoordinatorsResponse> for Group {
 }
 
 impl Group {
-    /// The member of that id.
     pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// The group for people.
+    /// Formats the group as text.
     pub fn text(&self) -> String {
         let items = [
             ("cluster", self.cluster_id.clone()),
@@ -92,9 +91,9 @@ impl Group {
         text
     }
 
-    /// What the configuration file of a member must contain beside its own ports and directories.
+    /// The settings that a member's configuration file needs, apart from its own ports and directories.
     pub fn configuration_of(&self, id: u64) -> String {
-        // The name, in front of what makes it unlike others of that name.
+        // The cluster's name is its id without the unique suffix.
         let name = self
             .cluster_id
             .rsplit_once('-')
@@ -118,11 +117,11 @@ impl Group {
     }
 }
 
-/// What each member says of itself.
+/// The status that each coordinator reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Statuses {
     pub members: Vec<Status>,
-    /// Log indexes at which members hold different states, with the members by their hashes: never, unless there is a mistake.
+    /// Log indexes where members' states differ, with the members grouped by state hash. Empty unless there is a bug.
     pub different_at: BTreeMap<u64, BTreeMap<String, Vec<u64>>>,
 }
 
@@ -130,7 +129,7 @@ pub struct Statuses {
 pub struct Status {
     pub address: String,
     pub id: Option<u64>,
-    /// Why it did not answer; everything below is empty then.
+    /// Why the coordinator did not answer. If this is set, the fields below are empty.
     pub unreachable: Option<String>,
     pub cluster_id: String,
     pub version: String,
@@ -150,7 +149,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// What the member at this address answered.
+    /// Converts the response of the coordinator at this address.
     pub fn of(address: &str, answer: wire::CoordinatorStatusResponse) -> Self {
         Self {
             address: address.to_owned(),
@@ -176,7 +175,7 @@ impl Status {
 }
 
 impl Statuses {
-    /// All of them, compared.
+    /// Sorts the members' statuses, and compares their state hashes.
     pub fn new(mut members: Vec<Status>) -> Self {
         members.sort_by(|a, b| {
             (a.id.unwrap_or(u64::MAX), &a.address).cmp(&(b.id.unwrap_or(u64::MAX), &b.address))
@@ -197,7 +196,7 @@ impl Statuses {
         }
     }
 
-    /// For people.
+    /// Formats the statuses as text.
     pub fn text(&self) -> String {
         let mib = |bytes: u64| format!("{}.{} MiB", bytes >> 20, ((bytes & 0xf_ffff) * 10) >> 20);
         let rows = self.members.iter().map(|it| {
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_fits_a_terminal() {
+    fn the_coordinator_table_fits_a_terminal() {
         let text = group().text();
         let expected = [
             "COORDINATOR  ADDRESS            ROLE     LOG INDEX  LAST SEEN",
@@ -299,14 +298,14 @@ mod tests {
     }
 
     #[test]
-    fn a_newcomer_is_told_what_to_write() {
+    fn the_configuration_for_a_new_coordinator_is_generated() {
         let expected = "cluster = \"my-demo\"\nmember_id = 4\nlisten = \"0.0.0.0:15100\"\n[members]\n\
             1 = \"db1.example:15100\"\n4 = \"db4.example:15100\"\n";
         assert_eq!(group().configuration_of(4), expected);
     }
 
     #[test]
-    fn different_states_at_one_index_are_told() {
+    fn different_state_hashes_at_one_log_index_are_reported() {
         let status = |id: u64, index: u64, hash: u64| {
             let answer = wire::CoordinatorStatusResponse {
                 id,

@@ -7,7 +7,7 @@ use vt_proto::wire::{self, Evidence};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Event {
     pub sequence: u64,
-    /// UTC, RFC 3339.
+    /// The event's time in UTC, in RFC 3339 format.
     pub time: String,
     pub kind: String,
     pub subject: String,
@@ -35,7 +35,7 @@ impl From<wire::EventView> for Event {
 }
 
 impl Event {
-    /// A line, and the evidence below it. Events are read from top to bottom, so they are no table.
+    /// Formats the event as one line with its evidence below. Events are read in sequence, so no table is used.
     pub fn text(&self) -> String {
         let mut text = format!(
             "{}  {}  {}  {}",

@@ -38,7 +38,7 @@ impl From<wire::KeyspaceView> for Keyspace {
     }
 }
 
-/// One line for each shard.
+/// Formats keyspaces as a table, with one line for each shard.
 pub fn summary(keyspaces: &[Keyspace]) -> String {
     let row = |keyspace: &Keyspace, shard: &Shard| {
         [
@@ -57,10 +57,10 @@ pub fn summary(keyspaces: &[Keyspace]) -> String {
     table(["KEYSPACE", "SHARD", "REPLICA SET", "REVISION"], rows)
 }
 
-/// The vschema of a keyspace: what `vschema apply` reads, so that it can be shown, changed and applied.
+/// A keyspace's vschema in the format that `vschema apply` reads, so that it can be shown, edited and applied again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Vschema {
-    /// What it says besides its tables.
+    /// The vschema's top-level fields other than its tables.
     #[serde(flatten)]
     pub besides: serde_json::Map<String, serde_json::Value>,
     pub tables: BTreeMap<String, serde_json::Value>,
@@ -70,7 +70,7 @@ impl From<wire::Vschema> for Vschema {
     fn from(vschema: wire::Vschema) -> Self {
         let table = |view: wire::VschemaTableView| {
             let table = view.table.unwrap_or_default();
-            // What the coordinators keep was JSON when it was given; if it is not, it is still shown.
+            // The stored specification should be JSON. If it is not, show it as a string.
             let spec = serde_json::from_str(&table.spec_json).unwrap_or(table.spec_json.into());
             (table.table, spec)
         };
@@ -84,7 +84,7 @@ impl From<wire::Vschema> for Vschema {
 }
 
 impl Vschema {
-    /// One line for each table, below what holds for all.
+    /// Formats the keyspace-wide settings, followed by one line for each table.
     pub fn text(&self) -> String {
         let besides = self.besides.iter();
         let besides: String = besides

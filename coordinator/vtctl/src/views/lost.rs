@@ -11,24 +11,24 @@ use crate::output::{or_dash, table};
 pub struct SavedTransactions {
     pub replica_set: String,
     pub tablet: String,
-    /// Where its mysqld listens, as host:port.
+    /// The address of the tablet's mysqld, as host:port.
     pub mysql: Option<String>,
     #[serde(flatten)]
     pub lost: LostTransactions,
 }
 
-/// Everything that is kept, as far as it is known.
+/// All saved lost transactions that the leader knows of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Lost {
     pub kept: Vec<SavedTransactions>,
-    /// Tablets with more than they report, and how many more.
+    /// Tablets that have saved more entries than their reports list, and how many more.
     pub more: Vec<(String, u32)>,
-    /// Tablets that the leader has not heard: what they keep is not known.
+    /// Tablets from which the leader has no report, so their lost transactions are unknown.
     pub unheard: Vec<String>,
 }
 
 impl Lost {
-    /// What these tablets report, of one replica set or of all.
+    /// Collects the lost transactions that these tablets report, optionally for one replica set only.
     pub fn of(tablets: &[Tablet], replica_set: Option<&str>) -> Self {
         let mut all = Self {
             kept: Vec::new(),
@@ -58,7 +58,7 @@ impl Lost {
     }
 }
 
-/// A table, and under it where each lies: paths are long.
+/// Formats a table. The directories are listed below it, because paths are long.
 pub fn text(lost: &Lost) -> String {
     let headers = [
         "REPLICA SET",
@@ -113,7 +113,7 @@ mod tests {
     use crate::views::tablet::tests::replica;
 
     #[test]
-    fn what_hosts_keep_is_listed_with_its_place() {
+    fn lost_transactions_are_listed_with_their_tablet_and_directory() {
         let mut keeps = replica("zone1-100");
         let report = keeps.report.as_mut().unwrap();
         report.lost = vec![LostTransactions {

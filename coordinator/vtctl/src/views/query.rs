@@ -10,13 +10,14 @@ use vt_proto::text::rate_text;
 
 use crate::output::{or_dash, table};
 
-/// So much of a text is shown in a table; all of it is in the JSON.
+/// The maximum number of characters of a statement in a table. The JSON output has the full text.
 const TEXT_CHARS_MAX: usize = 100;
 
-/// Times are in microseconds; percentiles are up to a quarter too long, and over several routers those of the slowest.
+/// Statistics of one normalized statement. Times are in microseconds. Percentiles can be up to 25 % too high, and are
+/// the maximum over all routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Query {
-    /// Without literals; empty for all those that found no room at their router.
+    /// The statement without literals. Empty for the total of all statements that did not fit in a router's statistics.
     pub query: String,
     pub database: String,
     pub user: String,
@@ -29,15 +30,15 @@ pub struct Query {
     pub p95_us: u64,
     pub p99_us: u64,
     pub longest_us: u64,
-    /// The shards that all these statements asked.
+    /// The number of shards queried, summed over all executions.
     pub shards: u64,
-    /// Between replica sets.
+    /// The number of rows transferred between replica sets.
     pub rows_shipped: u64,
-    /// What would avoid a scatter.
+    /// A hint on how to avoid querying all shards.
     pub advice: Option<String>,
 }
 
-/// A row of `SHOW VITRAIL QUERIES`.
+/// Parses a row of `SHOW VITRAIL QUERIES`.
 impl TryFrom<Row> for Query {
     type Error = anyhow::Error;
 
@@ -74,7 +75,7 @@ impl TryFrom<Row> for Query {
     }
 }
 
-/// What several routers said of the same kind, as one.
+/// Merges the statistics of several routers that have the same statement, database and user.
 pub fn merge(queries: Vec<Query>) -> Vec<Query> {
     let mut sums: BTreeMap<(String, String, String), Query> = BTreeMap::new();
     for query in queries {
@@ -110,7 +111,7 @@ impl Query {
     }
 }
 
-/// One line for each. Those that asked several shards have another in a second table: one table would not fit a terminal.
+/// Formats one line per statement. Multi-shard statements also appear in a second table, as one would be too wide.
 pub fn summary(queries: &[Query]) -> String {
     let row = |query: &Query| {
         [
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_routers_say_of_one_kind_is_one_line() {
+    fn statistics_from_several_routers_are_merged_by_statement_and_user() {
         let merged = merge(vec![
             query("SELECT ?", "app", 2, 1_200),
             query("SELECT ?", "report", 1, 5),
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_asked_several_shards_is_in_the_second_table() {
+    fn only_multi_shard_statements_are_in_the_second_table() {
         let (plain, single) = (query("a", "app", 2, 10), query("b", "app", 1, 10));
         let scattered = Query {
             shards: 32,

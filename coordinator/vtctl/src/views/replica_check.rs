@@ -32,7 +32,7 @@ pub struct ReplicaCheck {
 }
 
 impl ReplicaCheck {
-    /// None for the primary, unless it was promoted with differences.
+    /// Returns `None` for the primary, unless its check found differences before it was promoted.
     pub fn of(tablet: TabletCheck) -> Option<Self> {
         let has_answered = tablet.check.is_some();
         let check = tablet.check.unwrap_or_default();

@@ -15,41 +15,41 @@ pub struct ReplicaSet {
     pub name: String,
     pub epoch: u64,
     pub phase: &'static str,
-    /// Who is to become primary, why the one before was revoked, or which acker leaves.
+    /// The candidate for primary, the reason why the previous primary was revoked, or the acker being removed.
     pub phase_detail: Option<String>,
     pub primary: Option<String>,
     pub serving: bool,
     pub blocked: Option<String>,
-    /// The policy, and what of it is not kept yet.
+    /// The durability policy, including any part that is not in effect yet.
     pub durability: String,
-    /// Acknowledgements behind each write.
+    /// The number of semi-sync acknowledgements that each write needs.
     pub acks: u32,
-    /// More of them, which are asked for.
+    /// A higher number of acknowledgements that has been requested.
     pub raising: Option<u32>,
     pub ackers: Vec<String>,
     pub start_gtid: String,
     pub revision: u64,
     pub history: Vec<wire::FinishedEpoch>,
     pub tablets: Vec<Tablet>,
-    /// None where they were not asked for.
+    /// The replica set's findings; `None` if they were not requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub findings: Option<Vec<Finding>>,
     pub follows: Option<Follows>,
 }
 
-/// The old server that a replica set follows.
+/// The external MySQL server that a replica set replicates from during a migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Follows {
-    /// As host:port.
+    /// The server's address, as host:port.
     pub server: String,
     pub databases: Vec<String>,
-    /// The databases of a dump that are imported.
+    /// The databases that have been imported from a dump.
     pub loaded: Vec<String>,
     /// A dump is being imported.
     pub loading: bool,
-    /// Of the tablet that is furthest behind; none while that is not known of all.
+    /// The lag of the tablet that is furthest behind; `None` unless the lag of every tablet is known.
     pub lag_ms: Option<u64>,
-    /// Empty: it can open.
+    /// The reasons why the replica set cannot accept writes yet. Empty if it is ready.
     pub in_the_way: Vec<String>,
 }
 
@@ -137,7 +137,7 @@ fn phase(phase: Option<wire::Phase>) -> (&'static str, Option<String>) {
     }
 }
 
-/// Who leaves, and who may not connect.
+/// Describes the acker that is being removed, and the tablets that the primary has locked out.
 fn absent(set: &wire::ReplicaSet) -> Option<String> {
     let mut words = Vec::new();
     let leaving = set.leaving.as_ref();
@@ -207,10 +207,10 @@ fn durability(set: &wire::ReplicaSet) -> String {
 }
 
 impl ReplicaSet {
-    /// What is missing until a primary serves and all the others replicate; nothing if it is whole.
+    /// Says what is missing until the primary serves and all other tablets replicate; `None` if nothing is.
     pub fn missing(&self, tablets: usize) -> Option<String> {
         let Some(primary) = &self.primary else {
-            // It is as whole as it gets before somebody opens it.
+            // A replica set following an external server counts as ready: it has no primary until an operator opens it.
             if self.follows.is_some() && self.tablets.iter().all(|it| it.connected) {
                 return None;
             }
@@ -257,7 +257,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Everything about one replica set.
+    /// Formats all details of one replica set.
     pub fn text(&self) -> String {
         let mut items = vec![
             ("replica set", self.name.clone()),
@@ -281,7 +281,7 @@ impl ReplicaSet {
     }
 }
 
-/// One line for each replica set.
+/// Formats a table with one line for each replica set.
 pub fn summary(sets: &[ReplicaSet]) -> String {
     let row = |set: &ReplicaSet| {
         [
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_tells_what_of_it_is_not_kept_yet() {
+    fn the_durability_text_shows_a_change_that_is_not_in_effect_yet() {
         let mut set = view().replica_set.unwrap();
         assert_eq!(durability(&set), "semi-sync, 1 ack");
         set.durability = Some(wire::Durability {
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_set_misses_nothing() {
+    fn a_replica_set_is_ready_only_when_all_expected_tablets_replicate() {
         assert_eq!(ReplicaSet::from(view()).missing(2), None);
         let third = ReplicaSet::from(view()).missing(3).unwrap();
         assert_eq!(
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said() {
+    fn a_replica_set_that_is_not_ready_reports_the_reason() {
         type Break = fn(&mut wire::ReplicaSetView);
         let cases: [(&str, Break); 3] = [
             (
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acker_that_leaves_is_shown() {
+    fn an_acker_that_is_being_removed_is_shown() {
         for (silent, words) in [
             (false, "waiting for it to confirm"),
             (true, "others are confirming"),
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_says_at_once_that_something_is_wrong() {
+    fn the_replica_set_list_shows_findings() {
         let finding = |id: &str, severity: &str| Finding {
             id: id.to_owned(),
             severity: severity.to_owned(),
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_show_set_and_tablets() {
+    fn the_text_output_shows_the_replica_set_and_its_tablets() {
         let text = ReplicaSet::from(view()).text();
         for words in [
             "epoch            2",

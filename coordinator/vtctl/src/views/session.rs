@@ -7,33 +7,33 @@ use serde::Serialize;
 use super::query::time;
 use crate::output::table;
 
-/// So much of a text is shown in a table; all that the router tells is in the JSON.
+/// The maximum number of characters of a statement in a table. The JSON output has all that the router returns.
 const TEXT_CHARS_MAX: usize = 60;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Session {
     pub router: String,
-    /// As CONNECTION_ID() tells it there.
+    /// The session's CONNECTION_ID() on its router.
     pub id: u32,
     pub user: String,
     pub client: String,
     pub database: Option<String>,
     pub command: String,
-    /// Since the command began, or since the last one ended.
+    /// The time since the current command began, or since the last one ended.
     pub time_ms: u64,
-    /// What it waits for.
+    /// What the session is waiting for.
     pub state: Option<String>,
-    /// Since when it has a transaction open.
+    /// How long the session's transaction has been open.
     pub transaction_ms: Option<u64>,
-    /// Why its next statement needs the connection of its last one.
+    /// Why the session's next statement must use the same server connection as its last one.
     pub kept_for: Option<String>,
     pub connected_s: u64,
-    /// What it runs, up to 1,024 bytes.
+    /// The running statement, up to 1,024 bytes.
     pub text: Option<String>,
 }
 
 impl Session {
-    /// A row of `SHOW VITRAIL SESSIONS`.
+    /// Parses a row of `SHOW VITRAIL SESSIONS`.
     pub fn read(router: &str, row: Row) -> anyhow::Result<Self> {
         let text = |name: &str| {
             let bytes: Option<Vec<u8>> = field(&row, name)?;
@@ -66,7 +66,7 @@ fn field<T: FromValue>(row: &Row, name: &str) -> anyhow::Result<Option<T>> {
     value.with_context(|| format!("column {name} of the router's result is missing or invalid"))
 }
 
-/// Longest open transaction first, then what runs or rests for longest.
+/// Sorts by the age of the open transaction, then by running or idle time, longest first.
 pub fn sort(sessions: &mut [Session]) {
     sessions.sort_by(|one, other| {
         let key = |session: &Session| (session.transaction_ms, session.time_ms);
@@ -74,7 +74,7 @@ pub fn sort(sessions: &mut [Session]) {
     });
 }
 
-/// One line for each; `count` there were.
+/// Formats one line for each session. `count` is the total, including the sessions that are not shown.
 pub fn summary(sessions: &[Session], count: usize) -> String {
     let none = || "-".to_owned();
     let row = |session: &Session| {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_most_comes_first() {
+    fn sessions_with_the_oldest_transactions_are_listed_first() {
         let mut sessions = [
             session(1, None, 900),
             session(2, Some(5), 1),

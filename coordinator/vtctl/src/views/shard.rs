@@ -8,7 +8,7 @@ use vt_proto::{
 
 use crate::output;
 
-/// The numbers are missing until its primary has measured them.
+/// A shard as it is printed. Its size figures are missing until its primary has measured them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Shard {
     pub keyspace: String,

@@ -11,7 +11,7 @@ use vt_proto::{
 use super::replica_set::ReplicaSet;
 
 const COLUMNS: usize = 80;
-/// With the lines around them, the findings of `status` fit a terminal of 24 lines.
+/// The limit on lines of findings, so that the whole output of `status` fits a terminal of 24 lines.
 const FINDING_LINES_MAX: usize = 16;
 const BACKUP_LINES_MAX: usize = 2;
 
@@ -27,9 +27,9 @@ pub struct Status {
     pub console_url: String,
     /// The release of the leading coordinator. Releases up to 0.3.0 do not report it here.
     pub version: Option<String>,
-    /// How far back each replica set can go.
+    /// The time range to which each replica set can be restored.
     pub backups: BTreeMap<String, String>,
-    /// The one that was asked for.
+    /// The details of one replica set, if the command named one.
     pub replica_set: Option<ReplicaSet>,
 }
 
@@ -51,7 +51,7 @@ impl From<wire::StatusView> for Status {
     }
 }
 
-/// Lines that fit a terminal, indented as far as `lead` is long. A command in backticks stays on one line.
+/// Wraps `text` to the terminal's width, indented by the length of `lead`. A command in backticks stays on one line.
 pub fn wrapped(lead: &str, text: &str) -> Vec<String> {
     let (mut lines, mut line, mut is_code) = (Vec::new(), lead.to_owned(), false);
     let words = text.split(|letter| {
@@ -69,7 +69,7 @@ pub fn wrapped(lead: &str, text: &str) -> Vec<String> {
     lines
 }
 
-/// The id of the first one that needs somebody.
+/// The id of the first finding that needs an operator, which is any finding other than a note.
 pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<&'a str> {
     let mut findings = findings.into_iter();
     findings
@@ -77,7 +77,7 @@ pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<&'a 
         .map(|it| it.id.as_str())
 }
 
-/// A table or a list, and below it what is wrong with what it shows.
+/// Appends the findings below a table or list.
 pub fn below<'a>(text: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
     let lines = Vec::from_iter(findings.into_iter().flat_map(finding_lines));
     match lines.is_empty() {
@@ -112,7 +112,7 @@ impl Status {
             .count()
     }
 
-    /// The id of the worst finding for which a replica set needs somebody.
+    /// The id of a replica set's worst finding that needs an operator.
     pub fn worst_of(&self, set: &str) -> Option<&str> {
         worst(self.findings.iter().filter(|it| is_in(it, set)))
     }

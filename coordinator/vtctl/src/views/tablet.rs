@@ -17,7 +17,7 @@ pub struct Tablet {
     pub kind: &'static str,
     pub role: String,
     pub acker: bool,
-    /// Its host is to be maintained.
+    /// Whether the tablet is drained for maintenance of its host.
     pub drained: bool,
     pub mysql: Option<String>,
     pub router: Option<String>,
@@ -31,9 +31,9 @@ pub struct Tablet {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
     pub mysqld: &'static str,
-    /// How it exited, why it is held, or for how long it does not answer.
+    /// How mysqld exited, why it is kept stopped, or how long it has been unresponsive.
     pub mysqld_detail: Option<String>,
-    /// As in 8.4.3.
+    /// The MySQL version, such as 8.4.3.
     pub mysql_version: Option<String>,
     pub incarnation: u64,
     pub server_uuid: Option<String>,
@@ -52,27 +52,27 @@ pub struct Report {
     pub amnesiac: bool,
     pub blocked: Option<String>,
     pub disk_free_bytes: Option<u64>,
-    /// Set for an open primary.
+    /// The result of the agent's test writes. Only set for a primary that accepts writes.
     pub write_probe: Option<WriteProbe>,
     pub disk_probe: Option<DiskProbe>,
-    /// What was cut off here; `vtctl lost list` shows it with its place.
+    /// The lost transactions saved on this host. `vtctl lost list` shows them with their location.
     pub lost: Vec<wire::LostTransactions>,
-    /// How much more there is.
+    /// The number of further entries that did not fit in `lost`.
     pub lost_left_out: u32,
     pub boot_id: String,
 }
 
-/// What the agent's own writes to mysqld find.
+/// The result of the agent's test writes to mysqld.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct WriteProbe {
     pub success_age_ms: Option<u64>,
     pub failing_ms: Option<u64>,
-    /// What the write that fails waits for.
+    /// What the failing test write is waiting for.
     pub waits_for: Option<&'static str>,
     pub detail: Option<String>,
 }
 
-/// What the agent's own writes to mysqld's disk find.
+/// The result of the agent's test writes to mysqld's disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct DiskProbe {
     pub state: &'static str,
@@ -95,7 +95,7 @@ pub struct Desired {
     pub goal: &'static str,
     pub epoch: u64,
     pub generation: u64,
-    /// Set for a replica.
+    /// The replication source. Only set for a replica.
     pub source: Option<String>,
     /// Set for a primary: the schemas that must exist.
     pub schemas: Vec<String>,
@@ -103,7 +103,7 @@ pub struct Desired {
     pub schema_changes: Vec<u64>,
 }
 
-/// Reports come several times a second. What an older one says may be over.
+/// A report older than this is treated as stale. Agents report several times a second.
 const SILENT_MS: u64 = 3_000;
 
 impl From<wire::TabletView> for Tablet {
@@ -141,7 +141,7 @@ pub fn kind_text(kind: wire::TabletKind) -> &'static str {
 }
 
 impl Report {
-    /// Takes back whatever may have changed since nobody heard of it.
+    /// Marks the report as stale, and clears the fields that may have changed since the agent last reported.
     fn silence(&mut self, silent_ms: u64) {
         self.mysqld = "silent";
         self.mysqld_detail = Some(format!(
@@ -296,7 +296,7 @@ impl From<wire::Desired> for Desired {
 }
 
 impl Tablet {
-    /// Whether it is a replica whose both threads run.
+    /// Whether the tablet is a replica with both replication threads running.
     pub fn replicates(&self) -> bool {
         let replication = self
             .report
@@ -305,7 +305,7 @@ impl Tablet {
         replication.is_some_and(|replication| (replication.io, replication.sql) == ("on", "on"))
     }
 
-    /// What its disk suffers from.
+    /// Describes the problem with the tablet's disk, if any.
     fn disk_trouble(&self) -> Option<String> {
         let disk = self.report.as_ref()?.disk_probe.as_ref()?;
         let since = disk.success_age_ms.map_or_else(String::new, |age| {
@@ -318,7 +318,7 @@ impl Tablet {
         }
     }
 
-    /// What its writes suffer from, if it is an open primary.
+    /// Describes why writes fail, if the tablet is an open primary.
     fn write_trouble(&self) -> Option<String> {
         let probe = self.report.as_ref()?.write_probe.as_ref()?;
         Some(format!(
@@ -328,7 +328,7 @@ impl Tablet {
         ))
     }
 
-    /// Why it does not get on: its own words, or what its mysqld or its disk suffers from.
+    /// Why the tablet makes no progress: the reason that its agent reports, or a problem with its mysqld or disk.
     pub fn trouble(&self) -> Option<String> {
         let report = self.report.as_ref()?;
         let error = report
@@ -350,7 +350,7 @@ impl Tablet {
 pub mod tests {
     use super::*;
 
-    /// A replica as the API shows it.
+    /// A test replica, as the admin API returns it.
     pub fn replica(alias: &str) -> wire::TabletView {
         wire::TabletView {
             tablet: Some(wire::Tablet {
@@ -392,7 +392,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_silent_tablet_does_not_look_well() {
+    fn a_tablet_with_a_stale_report_is_not_shown_as_healthy() {
         let view = wire::TabletView {
             report_age_ms: Some(33_000),
             ..replica("zone1-100")
@@ -409,7 +409,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_it_suffers_from_is_said() {
+    fn each_kind_of_tablet_problem_is_described() {
         type Break = fn(&mut wire::Report);
         let cases: [(Option<&str>, Break); 6] = [
             (None, |_| {}),
@@ -465,7 +465,7 @@ pub mod tests {
     }
 
     #[test]
-    fn keys_are_stable() {
+    fn json_keys_of_a_tablet_are_stable() {
         let json = serde_json::to_value(Tablet::from(replica("zone1-100"))).unwrap();
         assert_eq!(
             json["report"]["gtid_executed"],

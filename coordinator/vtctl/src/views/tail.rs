@@ -3,14 +3,14 @@
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// A longer value is cut in the listing; JSON has all of it.
+/// Longer values are truncated in the text output. The JSON output has them in full.
 const VALUE_LENGTH_MAX: usize = 200;
 
-/// By column: its name, or @1, @2 and so on where the log does not say it.
+/// A row's values by column name. Columns are called @1, @2 and so on if the binary log has no names.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row(pub Vec<(String, Value)>);
 
-/// A named column also has its number: scripts were written for logs without names.
+/// A named column is also written under its number, because existing scripts expect logs without column names.
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut entries = self.0.clone();
@@ -32,7 +32,7 @@ pub struct Update {
     pub after: Row,
 }
 
-/// Rows of one table, or a statement.
+/// A change in a lost transaction: rows of one table, or a statement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "operation", rename_all = "snake_case")]
 pub enum Change {
@@ -60,26 +60,26 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Transaction {
     pub gtid: String,
-    /// UTC, RFC 3339: when it would have been committed.
+    /// When the transaction would have been committed, in UTC and RFC 3339 format.
     pub committed: Option<String>,
     pub changes: Vec<Change>,
 }
 
-/// What a host keeps, as far as it was asked for.
+/// The lost transactions saved on a host, up to the requested limits.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Tail {
     pub tablet: String,
     pub directory: String,
     pub gtids: String,
     pub transactions: Vec<Transaction>,
-    /// Beyond the limits.
+    /// The number of transactions omitted because of the limits.
     pub transactions_left_out: u64,
     pub rows_left_out: u64,
-    /// Why the rest cannot be read here, or that it ends in the middle of a transaction.
+    /// The explanation, if vtctl cannot read the rest of the log, or the log ends in the middle of a transaction.
     pub incomplete: Option<String>,
 }
 
-/// A listing: transactions, below each what it changed.
+/// Formats the transactions as text, each followed by its changes.
 pub fn text(tail: &Tail) -> String {
     let mut lines = Vec::new();
     for transaction in &tail.transactions {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_names_every_change_and_what_is_left_out() {
+    fn the_text_output_lists_every_change_and_says_what_was_omitted() {
         let (database, table) = ("shop".to_owned(), "orders".to_owned());
         let tail = Tail {
             tablet: "zone1-100".to_owned(),

@@ -14,33 +14,33 @@ use crate::output::{duration_text, or_dash};
 
 const HELP: &str = "q quit   s sort   / filter   k kill a session";
 const ESCAPE: char = '\x1b';
-/// Ctrl-C and Ctrl-D, which a raw terminal passes on as they are.
+/// Ctrl-C and Ctrl-D, which a terminal in raw mode delivers as ordinary characters.
 const ENDS: [char; 2] = ['\x03', '\x04'];
 
-/// What the coordinators said at one moment.
+/// A snapshot of the cluster's status and activity, from the coordinators.
 pub struct ClusterActivity {
     pub status: Status,
     pub activity: ActivityView,
 }
 
-/// What the last line asks.
+/// The prompt that is shown on the last line of the screen.
 #[derive(Debug, Default)]
 enum Question {
     #[default]
     None,
     Filter,
-    /// The number that was typed so far.
+    /// Prompts for a session's number. Holds the digits typed so far.
     Which(String),
     Sure(Box<BusySession>),
 }
 
-/// What the reader has chosen.
+/// The user's choices in `vtctl top`: sort order, filter and current prompt.
 #[derive(Debug, Default)]
 pub struct Choices {
     order: usize,
     filter: String,
     question: Question,
-    /// Stands in the last line until the next key.
+    /// A message that is shown on the last line until the next key press.
     pub news: String,
 }
 
@@ -51,7 +51,7 @@ pub enum KeyAction {
 }
 
 impl Choices {
-    /// While a session is being chosen, the rows must keep their numbers.
+    /// Whether refreshing is paused. Rows must keep their numbers while the user selects a session.
     pub fn is_paused(&self) -> bool {
         matches!(self.question, Question::Which(_) | Question::Sure(_))
     }
@@ -133,14 +133,14 @@ impl Choices {
     }
 }
 
-/// One line of at most `width` characters. A client's text cannot move the cursor.
+/// Cuts a line to `width` characters, and replaces control characters so that a client's text cannot move the cursor.
 pub fn fitted(line: &str, width: usize) -> String {
     let printable = |it: char| if it.is_control() { ' ' } else { it };
     let line: String = line.chars().take(width).map(printable).collect();
     line.trim_end().to_owned()
 }
 
-/// The header, and as many rows as there is room for. The last column is left as long as it is.
+/// Formats the header and at most `room` rows as aligned columns. The last column is not truncated.
 fn columns<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
@@ -167,7 +167,7 @@ fn columns<const N: usize>(
 }
 
 impl ClusterActivity {
-    /// At most `height` lines.
+    /// Renders the screen, in at most `height` lines.
     pub fn lines(&self, choices: &Choices, (width, height): (usize, usize)) -> Vec<String> {
         let (activity, load) = (&self.activity, self.activity.load.unwrap_or_default());
         let mut lines = vec![
@@ -215,7 +215,7 @@ impl ClusterActivity {
             .collect()
     }
 
-    /// Those that need somebody first, then the busiest.
+    /// Lists the replica sets: first those that need an operator, then the busiest.
     fn replica_sets(&self, room: usize) -> Vec<String> {
         let mut sets = Vec::from_iter(
             self.activity
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_shown_only_if_a_statement_asked_several() {
+    fn the_shards_column_is_shown_only_for_multi_shard_statements() {
         let mut seen = cluster();
         let screen = |it: &ClusterActivity| it.lines(&Choices::default(), (80, 23)).join("\n");
         assert!(!screen(&seen).contains("SHARDS"));
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_sort_and_filter() {
+    fn key_presses_sort_and_filter_the_screen() {
         for (keys, shown, hidden) in [
             ("", "c0 ", "c59 "),
             ("s", "c59 ", "c0 "),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_only_after_a_yes() {
+    fn a_session_is_killed_only_after_confirmation() {
         let kill = |id| {
             vec![KeyAction::Kill(KillSessionRequest {
                 link: 7,

@@ -18,7 +18,7 @@ pub struct User {
     pub grants: BTreeMap<String, String>,
     pub connections_max: Option<u32>,
     pub statements_per_second_max: Option<u32>,
-    /// The client certificate that it must show: `any`, or its subject.
+    /// The client certificate that the user must present: `any`, or its subject.
     pub certificate: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl From<wire::UserView> for User {
     }
 }
 
-/// Rights by keyspace; what this version does not understand is shown as it came.
+/// Converts grants to rights by keyspace. A grant that this version cannot parse is shown with the error.
 pub fn grants(messages: Vec<wire::Grant>) -> BTreeMap<String, String> {
     let entry = |grant: wire::Grant| {
         let given = grant.keyspace.clone();
@@ -47,7 +47,7 @@ pub fn grants(messages: Vec<wire::Grant>) -> BTreeMap<String, String> {
     messages.into_iter().map(entry).collect()
 }
 
-/// One line for each user.
+/// Formats a table with one line for each user.
 pub fn summary(users: &[User]) -> String {
     let row = |user: &User| {
         [
@@ -64,7 +64,7 @@ pub fn summary(users: &[User]) -> String {
     )
 }
 
-/// All about one.
+/// Formats all details of one user.
 pub fn details(user: &User) -> String {
     list(&[
         ("user", user.name.clone()),

@@ -11,9 +11,9 @@ use super::{event::Event, replica_set::ReplicaSet};
 
 mod text;
 
-/// Events after a change that are told with it; more are for `vtctl events`.
+/// The maximum number of later events shown with a change of primary. `vtctl events` shows the rest.
 const LATER_EVENTS_MAX: usize = 8;
-/// What begins a change.
+/// The kinds of event that begin a change of primary.
 const BEGINNINGS: [EventKind; 7] = [
     EventKind::FailoverForm,
     EventKind::FailoverRevoke,
@@ -23,10 +23,10 @@ const BEGINNINGS: [EventKind; 7] = [
     EventKind::SwitchoverLoad,
     EventKind::SwitchoverDrain,
 ];
-/// What ends it.
+/// The kind of event that ends a change of primary.
 const OPEN: EventKind = EventKind::FailoverOpen;
 const TAKEN_BACK: EventKind = EventKind::SwitchoverTakenBack;
-/// What is measured, by the name in the evidence, in the order in which it happens; and what people call it.
+/// The timed phases of a change of primary, in order: the name in the evidence, a short name and a description.
 const PHASES: [(EvidenceName, &str, &str); 6] = [
     (
         EvidenceName::DetectMs,
@@ -48,7 +48,7 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
         "drain",
         "until the new primary had applied its relay log",
     ),
-    // Before it was told in two parts.
+    // Older versions recorded promise and drain as one phase.
     (
         EvidenceName::RevokingMs,
         "revoke",
@@ -60,7 +60,7 @@ const PHASES: [(EvidenceName, &str, &str); 6] = [
         "until the first write of the new epoch was acknowledged",
     ),
 ];
-/// Evidence that is told elsewhere.
+/// Evidence that is shown in other parts of the explanation.
 const TOLD_ELSEWHERE: [EvidenceName; 5] = [
     EvidenceName::Step,
     EvidenceName::Trigger,
@@ -69,7 +69,7 @@ const TOLD_ELSEWHERE: [EvidenceName; 5] = [
     EvidenceName::PrimaryAfter,
 ];
 
-/// An explanation.
+/// The output of `vtctl why` for one replica set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Why {
     pub replica_set: String,
@@ -77,9 +77,9 @@ pub struct Why {
     pub phase: &'static str,
     pub primary: Option<String>,
     pub serving: bool,
-    /// Unset where no event tells of one.
+    /// The change of primary; `None` if no event records one.
     pub change: Option<Change>,
-    /// Why there is nothing, or not everything, to tell.
+    /// Why the explanation is missing or incomplete.
     pub note: Option<String>,
     pub now: Vec<Waiting>,
 }
@@ -90,19 +90,19 @@ pub struct Change {
     /// "first primary", "failover", "switchover" or "restored".
     pub kind: &'static str,
     pub outcome: ChangeOutcome,
-    /// The epoch that it begins, or, taken back, in which it was tried.
+    /// The epoch that the change begins or, if it was rolled back, the epoch in which it was attempted.
     pub epoch: Option<u64>,
     pub from: Option<String>,
     pub to: Option<String>,
     pub because: String,
-    /// Who saw what.
+    /// The observations that led to the change.
     pub seen: Vec<Evidence>,
     pub phases: Vec<Phase>,
-    /// From the first sign of trouble to the end, or to the newest event.
+    /// The time from the first sign of trouble to the end of the change, or to its newest event.
     pub total_ms: u64,
     pub decided: Vec<TimedEvent>,
     pub later: Vec<TimedEvent>,
-    /// Later events that are not told.
+    /// The number of later events that are not shown.
     pub later_left_out: usize,
 }
 
@@ -127,29 +127,29 @@ pub struct Phase {
 pub struct TimedEvent {
     pub sequence: u64,
     pub time: String,
-    /// Since the first decision.
+    /// The time since the first decision of the change.
     pub after_ms: u64,
     pub kind: String,
     pub message: String,
 }
 
-/// What does not get on, and why.
+/// A replica set or tablet that is blocked, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Waiting {
     pub who: String,
     pub why: String,
 }
 
-/// Events that belong together.
+/// The events of one change of primary.
 struct ChangeEvents<'a> {
     events: Vec<&'a wire::EventView>,
-    /// Whether its first event is known.
+    /// Whether the change's first event is still in the audit log.
     has_beginning: bool,
     overtaken: bool,
 }
 
-/// Explains the last change, or the one that began `epoch`. `events` are those of this replica set, oldest first; `oldest` is the number
-/// of the oldest event that is kept of anything.
+/// Explains the last change of primary, or the one that began `epoch`. `events` are those of this replica set, oldest
+/// first. `oldest` is the number of the oldest event in the whole audit log.
 pub fn explain(
     set: &ReplicaSet,
     events: &[wire::EventView],
@@ -175,7 +175,7 @@ pub fn explain(
     }
 }
 
-/// The change that began an epoch, else the last that was tried in it.
+/// The change that began `epoch`, or else the last change that was attempted in it.
 fn begun<'a, 'b>(stories: &'b [ChangeEvents<'a>], epoch: u64) -> Option<&'b ChangeEvents<'a>> {
     let of_epoch = || stories.iter().rev().filter(|it| it.epoch() == Some(epoch));
     let taken_back = |it: &&ChangeEvents<'_>| it.outcome() == ChangeOutcome::TakenBack;
@@ -189,7 +189,7 @@ fn stories(events: &[wire::EventView]) -> Vec<ChangeEvents<'_>> {
     let mut is_under_way = false;
     for event in events {
         let kind = kind(event);
-        // A revocation goes on in a higher epoch where somebody promised one.
+        // If a tablet has promised a higher epoch, the same revocation continues in a higher epoch.
         let goes_on = is_under_way && kind == EventKind::FailoverRaise;
         if BEGINNINGS.iter().any(|first| kind == *first) && !goes_on {
             if let Some(last) = stories.last_mut() {
@@ -230,18 +230,19 @@ impl ChangeEvents<'_> {
         }
     }
 
-    /// What its last event with such evidence says.
+    /// The value of this evidence in the last event that has it.
     fn said(&self, name: EvidenceName) -> Option<&str> {
         let mut newest = self.events.iter().rev();
         newest.find_map(|event| said(event, name))
     }
 
-    /// What its first event with such evidence says: when it opens, the new primary is the one before.
+    /// The value of this evidence in the first event that has it. In the opening event, the "previous" primary is
+    /// already the new one.
     fn said_first(&self, name: EvidenceName) -> Option<&str> {
         self.events.iter().find_map(|event| said(event, name))
     }
 
-    /// By the evidence; by the words of the message in events of versions before.
+    /// The change's epoch, from the evidence. For events of older versions, it is parsed from the message.
     fn epoch(&self) -> Option<u64> {
         let said = self
             .said(EvidenceName::Epoch)
@@ -342,7 +343,7 @@ fn step(event: &wire::EventView, began_ms: u64) -> TimedEvent {
     }
 }
 
-/// Why there is nothing to tell, or only its end.
+/// Explains why a change is not recorded, or only its end is.
 fn note(set: &ReplicaSet, epoch: Option<u64>, oldest: u64, has_end: bool) -> String {
     let forgotten = format!("the audit log only keeps events from number {oldest} on");
     if has_end {
@@ -375,7 +376,7 @@ fn note(set: &ReplicaSet, epoch: Option<u64>, oldest: u64, has_end: bool) -> Str
     }
 }
 
-/// Who waits now, and for what or whom.
+/// Lists the replica set and tablets that are blocked now, with the reasons.
 fn waiting(set: &ReplicaSet) -> Vec<Waiting> {
     let of_set = set.blocked.iter().map(|why| Waiting {
         who: format!("replica set {}", set.name),

@@ -28,14 +28,14 @@ pub struct Workflow {
     pub locked_ms: Option<u64>,
     /// The last requested comparison has found the tables equal.
     pub compared: bool,
-    /// Of the last switch.
+    /// The state of the verification of the last switch.
     #[serde(serialize_with = "as_optional_word")]
     pub verification: Verification,
     #[serde(skip)]
     pub progress: String,
 }
 
-/// What the coordinators store, without the vschemas.
+/// A workflow's record as the coordinators store it, without the vschemas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub id: u64,
@@ -194,7 +194,7 @@ impl Workflow {
         self.state == WorkflowState::Ready
     }
 
-    /// Its last switch is being verified, or has failed that.
+    /// Whether the verification of the workflow's last switch is unfinished or has failed.
     pub fn is_unverified(&self) -> bool {
         match self.verification {
             Verification::Interrupted => self.phase == Phase::Cleaning,
@@ -202,7 +202,7 @@ impl Workflow {
         }
     }
 
-    /// One line, for somebody who waits.
+    /// A one-line progress summary, shown while a command waits for the workflow.
     pub fn line(&self) -> String {
         let failure = self
             .record

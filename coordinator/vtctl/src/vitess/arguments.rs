@@ -1,5 +1,5 @@
-//! The command line of `vtctldclient`, as far as vtctl takes it. Options that would change a result are left out, so they
-//! are refused.
+//! The subset of `vtctldclient`'s command line that vtctl accepts. Unsupported options that would change a result are
+//! not declared, so they are refused.
 
 use std::ffi::OsString;
 
@@ -234,7 +234,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn the_vtctldclient_argument_definitions_pass_claps_checks() {
         super::VitessCli::command().debug_assert();
     }
 }

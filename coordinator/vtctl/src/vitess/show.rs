@@ -1,4 +1,4 @@
-//! The commands of Vitess that need to know the cluster. They print the fields that scripts read, under Vitess' names.
+//! The Vitess commands that must query the cluster. They print the fields that scripts read, under Vitess' names.
 
 use serde_json::{Value, json};
 use vt_proto::keyrange::KeyRange;
@@ -14,7 +14,7 @@ use crate::{
     views::{keyspace::Shard, workflow::Workflow},
 };
 
-/// Prints the answer, or returns the words of a vtctl command that is still to run.
+/// Prints the command's result, or returns the arguments of a vtctl command that the caller must run.
 pub async fn answer(command: &Command, global: &Global) -> anyhow::Result<Vec<String>> {
     let client = &mut global.client()?;
     let answer = match command {
@@ -57,7 +57,8 @@ pub async fn answer(command: &Command, global: &Global) -> anyhow::Result<Vec<St
     Ok(Vec::new())
 }
 
-/// Refuses what vtctl's own command would take for something else: another keyspace's workflow, or a range of several shards.
+/// Refuses arguments that the translated vtctl command would misread: another keyspace's workflow, or a range of
+/// several shards.
 pub async fn check(command: &Command, global: &Global) -> anyhow::Result<()> {
     let (name, keyspace) = match command {
         Command::Reshard(Named {
@@ -133,7 +134,7 @@ async fn require_present(
     Ok(())
 }
 
-/// In Vitess, tablets name their keyspace. Here a keyspace needs a replica set.
+/// Chooses the replica set for a new keyspace. Vitess needs no such choice, because its tablets name their keyspace.
 async fn home_for(client: &mut Client, name: &str) -> Result<String, Failure> {
     let keyspaces = keyspace::fetch(client).await?;
     let sets = Vec::from_iter(fetch_sets(client, "").await?.into_iter().map(|it| it.name));
@@ -165,7 +166,7 @@ async fn shards(client: &mut Client, name: &str) -> Result<Vec<Shard>, Failure> 
         .shards)
 }
 
-/// Vitess calls the only shard 0.
+/// Parses a shard name. Vitess calls the shard of an unsharded keyspace `0`.
 fn range(text: &str) -> Result<KeyRange, Failure> {
     let text = if text == "0" { "-" } else { text };
     text.parse().map_err(|_| {
@@ -176,7 +177,7 @@ fn range(text: &str) -> Result<KeyRange, Failure> {
     })
 }
 
-/// A shard that a split has yet to create will be on the tablets of those that it replaces.
+/// Whether a shard overlaps `wanted`. One that a split has yet to create will be on the tablets of those it replaces.
 fn meets(shard: &Shard, wanted: &KeyRange) -> bool {
     let (from, to) = wanted.bounds();
     range(&shard.range).is_ok_and(|it| it.meets(from, to))
@@ -304,7 +305,7 @@ fn shown(workflow: &Workflow) -> Value {
     }]})
 }
 
-/// A difference stops the workflow, so a stopped one counts as different.
+/// The result of VDiff. A mismatch stops the workflow with an error, so any error is reported as a mismatch.
 fn compared(workflow: &Workflow) -> Value {
     let error = &workflow.record.error;
     let state = match (error, workflow.compared) {

@@ -1,4 +1,4 @@
-//! Turns a command of Vitess into the words of a vtctl command. Pure.
+//! Translates a Vitess command into the arguments of a vtctl command. It does no I/O.
 
 use clap::Subcommand;
 
@@ -10,7 +10,7 @@ use crate::{
     output,
 };
 
-/// None: `show` has to ask the coordinators.
+/// The arguments for vtctl, or `None` if the module `show` must query the coordinators instead.
 type Words = Result<Option<Vec<String>>, Failure>;
 
 fn of(words: &[&str], more: impl IntoIterator<Item = String>) -> Words {
@@ -36,7 +36,7 @@ impl<A: Subcommand> Named<A> {
             .ok_or_else(|| Failure::new(Kind::Usage, "--target-keyspace is required"))
     }
 
-    /// As in Vitess, it returns at once, and switches only when it is told to.
+    /// Starts a workflow. As in Vitess, the command returns at once, and traffic is switched only on request.
     fn start(&self, words: &[&str], more: impl IntoIterator<Item = String>) -> Words {
         let options = ["--postpone", "--no-wait", "--name", self.name()?, "--"];
         of(&[words, &options].concat(), more)

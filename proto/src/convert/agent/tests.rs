@@ -206,7 +206,7 @@ fn every_probe() -> ([WriteCause; 4], [DiskState; 4]) {
 }
 
 #[test]
-fn reports_survive_the_wire() {
+fn reports_round_trip_through_protobuf() {
     let states = [
         MysqldState::Starting,
         MysqldState::Running,
@@ -251,7 +251,7 @@ fn reports_survive_the_wire() {
 }
 
 #[test]
-fn desired_states_survive_the_wire() {
+fn desired_states_round_trip_through_protobuf() {
     let goals = [
         Goal::Standby,
         primary(),
@@ -272,7 +272,7 @@ fn desired_states_survive_the_wire() {
 }
 
 #[test]
-fn mistakes_in_reports_name_their_field() {
+fn an_invalid_report_gives_an_error_that_names_the_field() {
     type Break = fn(&mut wire::Report);
     let cases: [(&str, Break); 9] = [
         ("tablet", |r| r.tablet = None),
@@ -303,7 +303,7 @@ fn mistakes_in_reports_name_their_field() {
 }
 
 #[test]
-fn mistakes_in_desired_states_name_their_field() {
+fn an_invalid_desired_state_gives_an_error_that_names_the_field() {
     let mut no_goal = wire::Desired::from(desired(Goal::Fence));
     no_goal.goal = None;
     let mut bad_set = wire::Desired::from(desired(Goal::Fence));

@@ -11,9 +11,9 @@ use crate::{
     store::Store,
 };
 
-/// About five hours of a busy replica set.
+/// The maximum number of segments in an excerpt: about five hours of a busy replica set.
 const SEGMENTS_MAX: usize = 20_000;
-/// Each may have 8 MiB.
+/// How many segments are read concurrently. Each can be 8 MiB.
 const SEGMENTS_AT_ONCE: usize = 4;
 
 /// The part of an archive between two times.
@@ -74,7 +74,7 @@ impl Excerpt {
         Ok(excerpt)
     }
 
-    /// Whether `is_wanted` accepts one of its transactions. This reads only the indexes.
+    /// Whether `is_wanted` accepts any transaction of the excerpt. Only the indexes are read.
     pub async fn has(
         &self,
         store: &Store,
@@ -90,7 +90,7 @@ impl Excerpt {
         Ok(false)
     }
 
-    /// Gives `take` the segments in order, each with the transactions of its stream that no failover has discarded.
+    /// Calls `take` for each segment in order, with the transactions of its stream that no failover has discarded.
     pub async fn read(
         &self,
         store: &Store,

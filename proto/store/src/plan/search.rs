@@ -20,23 +20,23 @@ use crate::{
     store::Store,
 };
 
-/// A router sends one statement to the shards of a replica set one after the other, at most so far apart.
+/// The maximum time between one statement's executions on a replica set's shards, which a router runs one at a time.
 const SHARDS_APART_US: u64 = 600_000_000;
 
-/// The log has a client's statement once for each shard. This collects the parts of the newest one.
+/// Collects the per-shard copies of the newest matching statement. A client's statement is logged once for each shard.
 #[derive(Default)]
 struct Parts<'a> {
-    /// Those that are restored; empty for a whole server.
+    /// The schemas being restored; empty for a whole server.
     schemas: &'a [String],
-    /// Of the parts so far. They are all of one keyspace.
+    /// The schemas of the copies found so far. They all belong to one keyspace.
     seen: BTreeSet<String>,
-    /// Streams may overlap, and then bring a transaction twice.
+    /// The GTIDs seen so far. Overlapping streams can contain a transaction twice.
     gtids: GtidSet,
     earliest: Option<Transaction>,
 }
 
 impl Parts<'_> {
-    /// Takes the matches, newest first. Returns whether no earlier one can be a part.
+    /// Adds a match; call it with the newest first. Returns true once no earlier match can be of the same statement.
     fn take(&mut self, found: Transaction) -> bool {
         let keyspace = self.seen.first().map(|it| keyspace_of(it));
         let ours: BTreeSet<String> = schemas_of(&found)
@@ -44,7 +44,7 @@ impl Parts<'_> {
             .filter(|schema| keyspace.is_none_or(|it| it == keyspace_of(schema)))
             .map(str::to_owned)
             .collect();
-        // A statement that changes very many schemas names none.
+        // A statement that changes very many schemas is logged without their names.
         let is_any = self.schemas.is_empty() && self.earliest.is_none();
         if (ours.is_empty() && !is_any) || self.gtids.contains(&found.gtid) {
             return false;
@@ -65,8 +65,8 @@ impl Parts<'_> {
 }
 
 impl Store {
-    /// The newest statement with the words of `text` that changed one of `schemas` (empty: any). If it ran on several shards, this is
-    /// the first of them. After `limit` the search fails, and says how far back it came.
+    /// Finds the newest statement with the words of `text` that changed one of `schemas` (any, if empty). If it ran on
+    /// several shards, returns its first execution. After `limit` the search fails, and reports how far back it got.
     pub async fn find_statement(
         &self,
         shelf: &Shelf,
@@ -85,7 +85,7 @@ impl Store {
             schemas,
             ..Parts::default()
         };
-        // Only the matches wait in the buffer: an index may have many thousand transactions.
+        // Buffer only the matches, because an index may have many thousands of transactions.
         let read = |name: String| async move {
             let (_, mut transactions) = Box::pin(self.index(name)).await?;
             let oldest_us = transactions.first().map(|it| it.time_us);

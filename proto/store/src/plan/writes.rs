@@ -11,12 +11,12 @@ use crate::{
     store::Store,
 };
 
-/// The agents write their probes there, about twice a second.
+/// The schema to which agents write their probes, about twice a second.
 const INTERNAL_SCHEMA: &str = "vitrail";
-/// Segments that are read on each side, so that the plan for an idle keyspace does not read the whole archive.
+/// The most segments to read on each side, so that planning for an idle keyspace does not read the whole archive.
 const SEGMENTS_MAX: usize = 1_000;
 
-/// Whether it changed one of `schemas`, or without any, a schema that is not Vitrail's own.
+/// Whether the transaction changed one of `schemas` or, if that is empty, any schema other than Vitrail's own.
 fn is_write(transaction: &Transaction, schemas: &[String]) -> bool {
     schemas_of(transaction).any(|schema| match schemas {
         [] => schema != INTERNAL_SCHEMA,
@@ -25,8 +25,8 @@ fn is_write(transaction: &Transaction, schemas: &[String]) -> bool {
 }
 
 impl Plan {
-    /// The last write to `schemas` (empty: any) that the plan restores, and the first that it leaves out. None where there is none
-    /// nearby, or a segment on the way is lost.
+    /// The last write to `schemas` (any, if empty) that the plan restores, and the first that it omits. Each is `None`
+    /// if there is none nearby, or a segment in between is lost.
     pub async fn writes_around(
         &self,
         store: &Store,

@@ -11,7 +11,7 @@ async fn first_pack(bed: &Bed, manifest: &Manifest) -> String {
 }
 
 #[test]
-fn every_changed_byte_and_every_other_name_is_noticed() {
+fn a_sealed_object_with_a_changed_byte_or_another_name_is_rejected() {
     for encrypts in [true, false] {
         let cipher = sealed::Cipher {
             key: [7; 32],
@@ -38,7 +38,7 @@ fn every_changed_byte_and_every_other_name_is_noticed() {
 }
 
 #[test]
-fn bad_addresses_are_refused_and_not_repeated() {
+fn an_invalid_store_url_is_refused_without_being_quoted() {
     for good in [
         "/backups",
         "file:///my backups",
@@ -63,7 +63,7 @@ fn bad_addresses_are_refused_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn only_the_own_cluster_opens_a_store_that_is_there() {
+async fn a_store_opens_only_if_it_exists_and_belongs_to_this_cluster() {
     let bed = Bed::with(|config| config.key_file = None).await;
     assert_eq!(code(Store::create(&bed.config, "demo-0011.17").await), "ok");
     assert_eq!(
@@ -97,7 +97,7 @@ async fn only_the_own_cluster_opens_a_store_that_is_there() {
 }
 
 #[tokio::test]
-async fn keys_are_named_rotated_and_never_replaced() {
+async fn store_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
     let bed = Bed::new().await;
     let (backup, old) = (
         bed.back_up(1, "", &pages(1..3)).await,
@@ -147,12 +147,12 @@ async fn keys_are_named_rotated_and_never_replaced() {
 async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
     let bed = Bed::new().await;
     let later = now_ms() / 1000 + 3600;
-    // An attempt that broke off before its manifest.
+    // Simulate a backup that was interrupted before its manifest was written.
     bed.pack(&pages(1..=40)).await;
     let first = bed.back_up(later, "", &pages(0..=100)).await;
     let changed = [pages((0..=45).chain([500])), b"short".to_vec()].concat();
     let second = bed.back_up(later + 1, "", &changed).await;
-    // Five of sixty pages are alive in one pack, so they move.
+    // Only five of one pack's sixty pages are still in use, so they are packed again.
     let third = bed.back_up(later + 2, "", &changed).await;
     assert_eq!(
         [&first, &second, &third].map(|backup| backup.bytes_new as usize / PAGE),
@@ -214,7 +214,7 @@ async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
         }
         bed.collect(0, base + 2).await.unwrap();
         bed.collect(10, base + 2).await.unwrap();
-        // The first backup now serves the oldest promised moment, so the log stays from A:21 on.
+        // The first backup now covers the start of the recovery window, so the log is kept from A:21 on.
         let kept: Vec<bool> = segments.iter().map(|it| bed.path(it).exists()).collect();
         assert_eq!(kept, [false, false, true, true, true, true], "{fault}");
         let checked = bed.check(false).await;
@@ -247,11 +247,11 @@ async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() 
 }
 
 #[test]
-fn a_backup_that_expires_during_a_check_is_no_problem() {
+fn a_backup_that_expires_during_a_check_is_not_reported_as_broken() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
-        // Each round pauses the check one read later, until it ends before its pause.
+        // Each round pauses the check one read later, until the check finishes before the pause.
         for reads in 0.. {
             let bed = Bed::new().await;
             for second in 1..=3 {
@@ -270,10 +270,10 @@ fn a_backup_that_expires_during_a_check_is_no_problem() {
     });
 }
 
-/// False if `work` has ended before. The runtime must have one blocking thread.
+/// Polls `work` for `reads` reads; returns false if it finishes first. The runtime needs exactly one blocking thread.
 async fn pause_after(mut reads: usize, work: &mut (impl Future + Unpin)) -> bool {
     poll_fn(|context| {
-        // The thread is kept busy meanwhile: a read that is done at once would not return here.
+        // Keep the blocking thread busy, because a read that completes immediately would not yield to this function.
         let (_busy, released) = std::sync::mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || released.recv());
         match std::pin::Pin::new(&mut *work).poll(context) {
@@ -288,7 +288,7 @@ async fn pause_after(mut reads: usize, work: &mut (impl Future + Unpin)) -> bool
 }
 
 #[tokio::test]
-async fn a_backup_is_whole_without_its_list_of_packs() {
+async fn a_backup_is_usable_without_its_list_of_packs() {
     let bed = Bed::new().await;
     let backup = bed.back_up(1, "", &pages(1..9)).await;
     let (list, packs) = (
@@ -326,7 +326,7 @@ async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
 }
 
 #[tokio::test]
-async fn a_lost_pack_is_found_passed_over_and_not_built_on() {
+async fn a_lost_pack_is_reported_and_avoided_by_restores_and_later_backups() {
     for fault in ["missing", "cut", "flipped", "foreign"] {
         let bed = Bed::new().await;
         let (good, bad) = (
@@ -357,7 +357,7 @@ async fn a_lost_pack_is_found_passed_over_and_not_built_on() {
 }
 
 #[tokio::test]
-async fn a_deleted_manifest_and_a_map_that_leaves_its_folder_are_found() {
+async fn check_finds_a_deleted_manifest_and_a_map_with_paths_outside_the_data_directory() {
     let bed = Bed::new().await;
     bed.back_up(1, "", &[]).await;
     fs::remove_file(bed.path(&bed.shelf.manifest_name("at1").unwrap())).unwrap();
@@ -375,7 +375,7 @@ async fn a_deleted_manifest_and_a_map_that_leaves_its_folder_are_found() {
 }
 
 #[tokio::test]
-async fn the_newest_topology_always_stays() {
+async fn the_newest_topology_backup_is_always_kept() {
     let bed = Bed::new().await;
     for time_ms in [9, 10, 10] {
         bed.store
@@ -393,7 +393,7 @@ async fn the_newest_topology_always_stays() {
 }
 
 #[tokio::test]
-async fn the_last_topology_of_each_recent_day_stays() {
+async fn the_last_topology_backup_of_each_recent_day_is_kept() {
     let bed = Bed::new().await;
     let times = [(1, 5), (20, 1), (20, 2), (40, 1), (40, 2), (40, 3)]
         .map(|(day, ms): (u64, u64)| day * vt_proto::backups::DAY_MS + ms);

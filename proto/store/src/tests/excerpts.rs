@@ -16,7 +16,7 @@ async fn requests_that_nobody_polls_do_not_block_the_store() {
 }
 
 #[tokio::test]
-async fn an_excerpt_has_no_later_stream_and_knows_its_gaps() {
+async fn an_excerpt_has_only_the_segments_of_its_time_range_and_reports_gaps() {
     let bed = Bed::new().await;
     let names = bed.archive(1, "", "A", 1..=90).await;
     fs::remove_file(bed.path(&names[4])).unwrap();

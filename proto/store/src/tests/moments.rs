@@ -32,7 +32,7 @@ async fn refuses(bed: &Bed, moment: Moment, words: &str) {
     assert!(text.contains(words), "{text}");
 }
 
-/// Archives transactions, each with what it changed and its statement. Number n is `A:n`, at second n; a segment has ten.
+/// Archives transactions given as (changed table, statement), ten per segment. The nth is `A:n`, committed at second n.
 async fn archive_of(bed: &Bed, transactions: Vec<(&str, String)>) -> Vec<String> {
     let entry = |(number, (table, statement)): (u64, (&str, String))| Entry {
         transaction: Transaction {
@@ -60,7 +60,7 @@ async fn archive_of(bed: &Bed, transactions: Vec<(&str, String)>) -> Vec<String>
 }
 
 #[tokio::test]
-async fn what_a_failover_took_back_is_in_no_restore() {
+async fn transactions_discarded_by_a_failover_are_never_restored() {
     let bed = Bed::new().await;
     refuses(&bed, Moment::Latest, "no backup").await;
     for second in [5, 30, 57] {
@@ -123,7 +123,7 @@ async fn what_a_failover_took_back_is_in_no_restore() {
 }
 
 #[tokio::test]
-async fn a_gap_is_named_and_never_crossed() {
+async fn an_archive_gap_is_reported_and_no_restore_crosses_it() {
     let bed = Bed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     let names = bed.archive(1, "", "A", 1..=90).await;
@@ -141,7 +141,7 @@ async fn a_gap_is_named_and_never_crossed() {
         bed.store.coverage(&bed.shelf).await.unwrap().from_ms,
         Some(30_000)
     );
-    // Half an object at the end: the next archiver fetches its transactions again.
+    // Truncate the last segment. The next archiver must fetch its transactions again.
     bed.damage(&names[8], |bytes| bytes.truncate(bytes.len() - 5));
     assert_eq!(
         bed.store.archive_end(&bed.shelf).await.unwrap().position,
@@ -162,7 +162,7 @@ async fn a_gap_is_named_and_never_crossed() {
 }
 
 #[tokio::test]
-async fn a_copy_under_writes_serves_only_moments_behind_all_that_it_may_have() {
+async fn a_backup_taken_during_writes_is_used_only_for_targets_after_its_gtid_high() {
     let bed = Bed::new().await;
     let manifest = Manifest {
         gtid_high: set("A:1-15"),
@@ -179,7 +179,7 @@ async fn a_copy_under_writes_serves_only_moments_behind_all_that_it_may_have() {
 }
 
 #[tokio::test]
-async fn a_lineage_builds_on_its_parent_and_never_mixes_with_it() {
+async fn a_lineage_inherits_its_parents_history_only_up_to_its_start() {
     let mut bed = Bed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     bed.back_up(40, "A:1-40", &[]).await;
@@ -211,7 +211,7 @@ async fn a_lineage_builds_on_its_parent_and_never_mixes_with_it() {
 }
 
 #[tokio::test]
-async fn a_lineage_that_begins_without_data_leaves_its_parent_whole() {
+async fn a_lineage_that_starts_without_data_leaves_its_parent_restorable() {
     let mut bed = Bed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     bed.archive(1, "", "A", 1..=50).await;
@@ -227,7 +227,7 @@ async fn a_lineage_that_begins_without_data_leaves_its_parent_whole() {
 }
 
 #[tokio::test]
-async fn every_promised_moment_survives_overlaps_and_collection() {
+async fn the_recovery_window_survives_overlapping_streams_and_garbage_collection() {
     let mut deleted = 0;
     for seed in 0..6 {
         let (bed, mut random) = (Bed::new().await, StdRng::seed_from_u64(seed));
@@ -268,7 +268,7 @@ async fn every_promised_moment_survives_overlaps_and_collection() {
 }
 
 #[tokio::test]
-async fn no_restore_crosses_a_contradiction() {
+async fn no_restore_crosses_a_divergence_of_archive_and_primary() {
     let bed = Bed::new().await;
     bed.back_up(5, "A:1-5", &[]).await;
     bed.archive(1, "", "A", 1..=20).await;
@@ -297,7 +297,7 @@ async fn no_restore_crosses_a_contradiction() {
 }
 
 #[tokio::test]
-async fn a_time_in_the_third_of_six_epochs_has_what_was_kept_until_then() {
+async fn a_restore_into_the_third_of_six_epochs_has_only_the_kept_transactions() {
     let bed = Bed::new().await;
     bed.back_up(1, "A:1", &[]).await;
     for epoch in 1..=6 {
@@ -336,7 +336,7 @@ async fn a_moment_whose_backup_was_deleted_needs_an_older_one() {
 }
 
 #[tokio::test]
-async fn a_reader_gets_the_segments_that_it_lacks_or_the_gap() {
+async fn a_reader_gets_its_missing_segments_or_an_error_that_names_the_gap() {
     let bed = Bed::new().await;
     let names = bed.archive(1, "", "A", 1..=50).await;
     let (have, wanted) = (set("A:1-15,B:7"), set("A:16-35"));
@@ -351,14 +351,14 @@ async fn a_reader_gets_the_segments_that_it_lacks_or_the_gap() {
 }
 
 #[tokio::test]
-async fn a_search_reads_no_further_back_than_it_must() {
+async fn a_statement_search_reads_only_as_far_back_as_needed() {
     let bed = Bed::new().await;
     let drops = (1..=700).map(|number| ("shop$_80.", format!("DROP TABLE `t{number}`")));
     let names = archive_of(&bed, drops.collect()).await;
     bed.damage(&names[2], |bytes| bytes[30] ^= 1);
     let (store, shelf) = (&bed.store, &bed.shelf);
     let shards = ["shop$_80".to_owned(), "shop$80_".to_owned()];
-    // The only shard has the statement; or one of two has it, and the other is looked for in the ten minutes before.
+    // The only shard has the statement, or one of two does and the search for the other covers the prior ten minutes.
     for (schemas, number) in [(&shards[..1], 45), (&shards[..], 690), (&shards[..0], 690)] {
         let text = format!("DROP TABLE t{number}");
         let found = store.find_statement(shelf, &text, schemas, Duration::MAX);
@@ -367,7 +367,7 @@ async fn a_search_reads_no_further_back_than_it_must() {
             set(&format!("A:{number}"))
         );
     }
-    // The damaged segment may hold a newer match than any behind it.
+    // The search must fail, because the damaged segment may hold a newer match than any older segment.
     let through_damage = store.find_statement(shelf, "t5", &[], Duration::MAX);
     assert_eq!(code(through_damage.await), "store.damaged");
     let late = store.find_statement(shelf, "t5", &[], Duration::ZERO);
@@ -376,9 +376,9 @@ async fn a_search_reads_no_further_back_than_it_must() {
 }
 
 #[tokio::test]
-async fn a_plan_names_the_writes_on_both_sides_of_the_probes() {
+async fn a_plan_names_the_nearest_application_writes_and_skips_probes() {
     let bed = Bed::new().await;
-    // The write before the moment is in the base copy, so no segment of the plan has it.
+    // The last write before the target is in the base backup, so none of the plan's segments has it.
     bed.back_up(20, "A:1-20", &[]).await;
     let table = |number: u64| match number {
         3 | 5 | 62 | 64 => "shop.orders",

@@ -31,7 +31,7 @@ fn config(folder: &TempDir, port: u16, id: &str) -> StoreConfig {
 struct Weed(Child);
 
 impl Weed {
-    /// With the port of S3. It makes a bucket at an administrator's first put.
+    /// Starts SeaweedFS, and also returns its S3 port. It creates a bucket on an administrator's first PUT.
     fn start(folder: &TempDir) -> (Self, u16) {
         let installed = Command::new("../../tests/scripts/install-seaweedfs")
             .stderr(Stdio::inherit())
@@ -114,7 +114,7 @@ async fn a_real_s3_server_keeps_backups_and_the_archive() {
         bed.store.shelves().await.unwrap(),
         std::slice::from_ref(&bed.shelf)
     );
-    // A put whose answer was lost, and one that would overwrite.
+    // Repeat a PUT as if its response had been lost, then try one that would overwrite the object.
     let object = Object {
         bytes: bed.store.objects.get(&name).await.unwrap(),
         name,
@@ -145,7 +145,7 @@ async fn a_real_s3_server_keeps_backups_and_the_archive() {
 }
 
 #[tokio::test]
-async fn a_failing_server_is_asked_again_and_explained() {
+async fn s3_errors_are_retried_and_explained() {
     const MARKER: &str = r#"{"format": 1, "cluster_id": "c", "store_id": "s", "encrypted": false}"#;
     let busy = (503, "<Code>SlowDown</Code><Token>hunter2</Token>");
     for (answers, expected) in [
@@ -201,7 +201,7 @@ async fn a_failing_server_is_asked_again_and_explained() {
     }
 }
 
-/// AWS requires it where the bucket has Object Lock with a default retention.
+/// AWS requires a checksum if the bucket has Object Lock with a default retention.
 #[tokio::test]
 async fn a_put_carries_a_checksum() {
     let folder = tempfile::tempdir().unwrap();
@@ -226,9 +226,9 @@ async fn a_put_carries_a_checksum() {
     assert!(request.contains("\nx-amz-checksum-sha256: "), "{request}");
 }
 
-/// A client cannot be made without `Credentials`, so this needs none.
+/// An S3 client cannot be built without `Credentials`, so this test needs no client.
 #[test]
-fn credentials_are_whole_or_refused() {
+fn incomplete_s3_credentials_are_refused() {
     assert_eq!(code(location::Credentials::read(None)), "store.config");
     let file = tempfile::NamedTempFile::new().unwrap();
     for text in [

@@ -8,15 +8,15 @@ use std::{env, path::Path, process::Command};
 
 use super::*;
 
-/// A busy replica set fills so many, with 5,000 segments each.
+/// The number of streams that a busy replica set fills per day, with 5,000 segments each.
 const STREAMS_PER_DAY: u64 = 17;
 const PACK_BYTES: u64 = 16 << 20;
 const PACK_SLOTS: u32 = 1024;
-/// Between two collections the leader looks into the store at least so often.
+/// The minimum number of times that the leader polls the store between two garbage collections.
 const LOOKS: usize = 72;
-/// Names the store's folder to the process that is measured.
+/// The environment variable that passes the store's folder to the measured process.
 const MEASURED: &str = "VT_STORE_MEASURED";
-const THIS_TEST: &str = "tests::scale::the_leader_needs_no_more_for_a_large_store";
+const THIS_TEST: &str = "tests::scale::the_leaders_requests_and_memory_stay_bounded_for_a_large_store";
 
 fn divisor() -> u64 {
     env::var("VT_STORE_DIVISOR").map_or(200, |it| it.parse().unwrap())
@@ -30,7 +30,7 @@ fn pack_count(gigabytes: u64) -> u64 {
     (gigabytes * 1_000_000_000 / PACK_BYTES / divisor()).max(1)
 }
 
-/// Streams are ordered by the millisecond in their names.
+/// Waits for the next millisecond, because streams are ordered by the time in their names.
 fn next_millisecond() {
     let now = now_ms();
     while now_ms() == now {
@@ -43,7 +43,7 @@ fn write_file(path: &Path, bytes: &[u8]) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Transaction n is committed at second n, and has a segment of its own. Returns the names of the segments.
+/// Writes a stream in which transaction n is committed at second n and has its own segment. Returns the segment names.
 fn write_stream(bed: &Bed, behind: u64, length: u64) -> Vec<String> {
     next_millisecond();
     let position = set(&format!("A:1-{behind}"));
@@ -70,7 +70,7 @@ fn write_stream(bed: &Bed, behind: u64, length: u64) -> Vec<String> {
     names
 }
 
-/// A backup for each day. The packs are sparse files, and in the newest map every other page begins a run.
+/// Generates a store with daily backups. Packs are sparse files, and in the newest map every other page begins a run.
 async fn generate(gigabytes: u64, days: u64) -> Bed {
     let bed = Bed::new().await;
     let mut packs = Vec::new();
@@ -116,7 +116,7 @@ async fn generate(gigabytes: u64, days: u64) -> Bed {
     bed
 }
 
-/// What a leader does in twelve hours. Returns its requests, without those of its first look.
+/// Simulates twelve hours of the leader's housekeeping. Returns its number of requests, excluding the first poll's.
 async fn lead(folder: &Path) -> u64 {
     let config = StoreConfig {
         url: format!("file://{}/store", folder.display()),
@@ -154,7 +154,7 @@ fn peak_kib() -> u64 {
     words.nth(1).unwrap().parse().unwrap()
 }
 
-/// Requests and peak memory in KiB of a process that does nothing else.
+/// Runs the housekeeping in a separate process, and returns its request count and peak memory in KiB.
 fn measure(bed: &Bed) -> (u64, u64) {
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", "--ignored", THIS_TEST])
@@ -170,7 +170,7 @@ fn measure(bed: &Bed) -> (u64, u64) {
 
 #[test]
 #[ignore = "make long SUITE=servers"]
-fn the_leader_needs_no_more_for_a_large_store() {
+fn the_leaders_requests_and_memory_stay_bounded_for_a_large_store() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(2)
         .enable_all()
@@ -188,13 +188,13 @@ fn the_leader_needs_no_more_for_a_large_store() {
         (requests, kib)
     });
     assert!(large.0 <= small.0 * 6 / 5, "{small:?} {large:?}");
-    // Only the names of the packs and a summary of each stream are held: nothing for a page, a run or a segment.
+    // The leader keeps only the pack names and a summary of each stream in memory, nothing per page, run or segment.
     let allowed_kib = 6 * 1024 + pack_count(1000) / 2;
     assert!(large.1 <= small.1 + allowed_kib, "{small:?} {large:?}");
 }
 
 #[tokio::test]
-async fn the_catalog_follows_losses_late_uploads_and_collections() {
+async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() {
     let bed = Bed::new().await;
     for second in [1, 25, 31] {
         bed.back_up(second, &format!("A:1-{second}"), &[]).await;
@@ -207,7 +207,7 @@ async fn the_catalog_follows_losses_late_uploads_and_collections() {
     let lost = bed.path(&streams[7][2]);
     let saved = fs::read(&lost).unwrap();
     fs::remove_file(&lost).unwrap();
-    // Nine older streams, three at a look.
+    // There are nine older streams, and each poll lists three of them.
     for _ in 0..2 {
         leader.coverage(&bed.shelf).await.unwrap();
     }
@@ -233,7 +233,7 @@ async fn the_catalog_follows_losses_late_uploads_and_collections() {
 }
 
 #[tokio::test]
-async fn the_catalog_does_not_repeat_a_problem_that_is_gone() {
+async fn the_catalog_cache_stops_reporting_a_repaired_problem() {
     let bed = Bed::new().await;
     bed.back_up(1, "A:1", &[]).await;
     let streams: Vec<_> = (0..12)
@@ -244,7 +244,7 @@ async fn the_catalog_does_not_repeat_a_problem_that_is_gone() {
         Progress::default(),
     );
     leader.coverage(&bed.shelf).await.unwrap();
-    // The loss of the oldest segment leaves no gap, and it is not its stream's turn at the check.
+    // Losing the oldest segment leaves no gap, and its stream is not next in the rotation when the check runs.
     let first = &streams[0][0];
     bed.damage(first, |bytes| bytes.push(0));
     leader.forget_stream_of(&bed.shelf, first);

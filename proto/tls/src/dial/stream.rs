@@ -19,9 +19,9 @@ pub(super) const REVOKED: &str = "the coordinator's certificate is revoked";
 
 pub(crate) struct Stream {
     pub(crate) tls: TlsStream<TcpStream>,
-    /// Of the coordinator's certificate.
+    /// The id of the coordinator's certificate.
     pub(super) id: Arc<str>,
-    /// None after it has completed.
+    /// Completes when the certificate is revoked; `None` after that.
     revocation: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 

@@ -18,16 +18,15 @@ use tonic::transport::server::{Connected, TcpConnectInfo};
 use super::gate::Slot;
 use crate::role::Identity;
 
-/// Who is at the other end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub address: SocketAddr,
-    /// None: plaintext, or a listener that asks for no certificate.
+    /// The identity in the peer's certificate. `None` for plaintext, or if the listener does not ask for a certificate.
     pub identity: Option<Identity>,
 }
 
 impl Peer {
-    /// In the form in which tonic keeps addresses.
+    /// The peer's address as tonic's `TcpConnectInfo`.
     pub fn tcp(&self) -> TcpConnectInfo {
         TcpConnectInfo {
             local_addr: None,
@@ -41,11 +40,11 @@ pub(super) enum Wire {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// A connection; gives its place back when it is dropped.
+/// An accepted connection. Dropping it frees its slot in the listener's limits.
 pub struct Connection {
     stream: Wire,
     peer: Peer,
-    /// Done when its certificate is no longer good.
+    /// Completes when the peer's certificate is no longer valid.
     ended: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
     over: bool,
     _slot: Slot,
@@ -67,17 +66,16 @@ impl Connection {
         }
     }
 
-    /// Who is at the other end.
     pub fn peer(&self) -> &Peer {
         &self.peer
     }
 
-    /// Whoever waits for bytes is woken when the connection has to end.
+    /// Whether the connection must be closed. If not, the waiting task is woken once it must.
     fn poll_ended(&mut self, cx: &mut Context<'_>) -> bool {
         let ended = self.ended.as_mut();
         let over = ended.is_some_and(|ended| ended.as_mut().poll(cx).is_ready());
         if over {
-            // A future that is done must not be asked again; the next read says the same.
+            // A completed future must not be polled again, so remember the result for later reads.
             self.ended = None;
             self.over = true;
         }

@@ -17,14 +17,14 @@ use crate::{
     trust::Revoked,
 };
 
-/// What a listener takes.
+/// A listener's limits on connections and handshakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections in all; those of coordinators come on top, they are few.
+    /// The maximum number of open connections. The few connections from coordinators are not counted.
     pub connections: usize,
-    /// Of these from one address.
+    /// The maximum number of open connections from one address.
     pub connections_per_address: usize,
-    /// Connections whose handshake is not through.
+    /// The maximum number of handshakes in progress.
     pub handshakes: usize,
     pub handshakes_per_address: usize,
     /// How long a handshake may take.
@@ -34,11 +34,12 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            // Two for each of 10,000 agents, one for each of as many routers and room, within the file descriptors of the unit.
+            // Two for each of 10,000 agents, one for each of 10,000 routers, and some spare, within the systemd unit's
+            // file limit.
             connections: 32_768,
-            // A host has a few agents; some hundred programs may share an address behind a translation.
+            // A host runs only a few agents, but hundreds of programs may share one address behind NAT.
             connections_per_address: 1_024,
-            // All agents come at once when a leader changes; each handshake takes a millisecond of a core.
+            // All agents reconnect at once when the leader changes. Each handshake takes a millisecond of CPU time.
             handshakes: 512,
             handshakes_per_address: 64,
             handshake_time: Duration::from_secs(5),
@@ -47,7 +48,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// For loopback without TLS: there is one address only, and no handshake.
+    /// The limits for plaintext on loopback, where all clients share one address and there is no handshake.
     #[must_use]
     pub fn plaintext(self) -> Self {
         Self {
@@ -65,7 +66,7 @@ pub(super) struct Held {
     pub identity: Identity,
     pub address: IpAddr,
     pub expires_unix_s: i64,
-    /// Ends it.
+    /// Cancel this token to close the connection.
     pub ended: CancellationToken,
 }
 
@@ -93,11 +94,11 @@ pub(super) struct Gate {
 enum Stage {
     Handshake,
     Open,
-    /// Open and not counted.
+    /// An open connection from a coordinator, which does not count against the limits.
     Member,
 }
 
-/// A place inside; dropping it gives it back.
+/// A connection's slot in the listener's limits. Dropping it frees the slot.
 pub(super) struct Slot {
     gate: Arc<Gate>,
     address: IpAddr,
@@ -118,7 +119,7 @@ impl Gate {
         self.limits
     }
 
-    /// A place for a handshake, or the reason why not.
+    /// Reserves a slot for a handshake, or returns the name of the limit that was reached.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Result<Slot, &'static str> {
         let address = network(address);
         let mut inside = self.inside();
@@ -140,7 +141,7 @@ impl Gate {
         })
     }
 
-    /// Those whose certificate has expired or is revoked.
+    /// The cancellation tokens of the connections whose certificate has expired or is revoked.
     pub(super) fn expired_or_in(&self, revoked: &Revoked) -> Vec<CancellationToken> {
         let now = unix_now_s();
         self.which(|held| held.expires_unix_s < now || revoked.contains(&held.identity.id))
@@ -153,7 +154,7 @@ impl Gate {
         open.map(|it| (it.identity.clone(), it.address)).collect()
     }
 
-    /// Those whose certificate is no longer accepted.
+    /// The cancellation tokens of the connections whose certificate `loaded` no longer accepts.
     pub(super) fn no_longer_accepted(&self, loaded: &Loaded) -> Vec<CancellationToken> {
         self.which(|held| !loaded.accepts(&held.chain))
     }
@@ -166,13 +167,13 @@ impl Gate {
     }
 
     fn inside(&self) -> MutexGuard<'_, Inside> {
-        // Nothing panics while it holds the lock.
+        // No code panics while holding this lock.
         self.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Slot {
-    /// The handshake is through: the place becomes that of an open connection, or the reason why not.
+    /// Turns a handshake's slot into that of an open connection, or returns the name of the limit that was reached.
     pub(super) fn open(&mut self, member: bool) -> Result<(), &'static str> {
         let gate = self.gate.clone();
         let mut inside = gate.inside();
@@ -195,12 +196,12 @@ impl Slot {
         Ok(())
     }
 
-    /// The connection ends when its certificate does.
+    /// Registers the connection, so that it is closed when its certificate becomes invalid.
     pub(super) fn hold(&self, held: Held) {
         self.gate.inside().held.insert(self.number, held);
     }
 
-    /// Takes it out of the counts.
+    /// Removes this slot from the counts.
     fn leave(&self, inside: &mut Inside) {
         let part = |tally: &mut Tally| match self.stage {
             Stage::Handshake => tally.handshakes -= 1,
@@ -229,7 +230,7 @@ impl Drop for Slot {
     }
 }
 
-/// Whoever has an IPv6 address has 2^64 of them: these count as one.
+/// Maps an IPv6 address to its /64 network, because one client controls all 2^64 addresses in it.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from(u128::from(address) >> 64 << 64).into(),
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_counted_and_given_back() {
+    fn connection_slots_are_limited_and_freed_on_drop() {
         let gate = Gate::new(LIMITS, Gauge::default());
         let (a, b) = (address("10.0.0.1"), address("10.0.0.2"));
         let mut first = gate.enter(a).ok().unwrap();
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_of_ipv6_counts_as_one_address() {
+    fn an_ipv6_network_counts_as_one_address() {
         assert_eq!(
             network(address("2001:db8::1")),
             network(address("2001:db8::ffff:1"))

@@ -23,7 +23,7 @@ use crate::{
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A server that speaks first, as HTTP/2 does, and then sends back what it gets.
+/// A test server that sends first, as HTTP/2 does, and then echoes its input.
 struct Server {
     address: SocketAddr,
     files: TlsFiles,
@@ -66,7 +66,7 @@ impl Server {
         issued.write(&self.dir.path().join(name), accepted)
     }
 
-    /// A connection, or why there is none.
+    /// Connects to the test server, or returns the error's text.
     async fn dial(&self, files: &TlsFiles, host: &str) -> Result<Client, String> {
         self.dial_with(Keys::Files(files.clone()), host).await
     }
@@ -105,7 +105,7 @@ async fn echo(mut connection: Connection) {
 struct Client(tokio_rustls::client::TlsStream<TcpStream>);
 
 impl Client {
-    /// Whether a byte comes back.
+    /// Whether the server still echoes a byte on this connection.
     async fn works(&mut self) -> bool {
         let mut byte = [0];
         let echoed = async {
@@ -124,7 +124,7 @@ fn coordinator(ca: &Ca) -> Issued {
 }
 
 #[tokio::test]
-async fn who_belongs_here_is_let_in_and_known() {
+async fn a_client_with_a_valid_certificate_is_accepted_and_identified() {
     let ca = Ca::new();
     let mut server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let files = server.client("a", &ca.leaf("operator", "ann", &[], 60), &[&ca]);
@@ -139,7 +139,7 @@ async fn who_belongs_here_is_let_in_and_known() {
 }
 
 #[tokio::test]
-async fn who_does_not_belong_here_is_told_why() {
+async fn a_client_with_an_invalid_certificate_gets_the_reason_for_its_refusal() {
     let (ca, foreign) = (Ca::new(), Ca::new());
     let server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let good = ca.leaf("operator", "ann", &[], 60);
@@ -162,7 +162,7 @@ async fn who_does_not_belong_here_is_told_why() {
         let why = server.why_not(&files, "127.0.0.1").await;
         assert!(why.contains(words), "{name}: {why}");
     }
-    // It believes this server, and has nothing that this server believes.
+    // This client trusts the server's CA, but the server does not trust the client's.
     let both = server.client(
         "half",
         &foreign.leaf("operator", "ann", &[], 60),
@@ -208,7 +208,7 @@ async fn no_certificate(server: &Server, ca: &Ca) -> String {
 }
 
 #[tokio::test]
-async fn only_a_coordinator_passes_for_one_and_only_on_its_host() {
+async fn a_server_certificate_needs_the_coordinator_role_and_the_right_host_name() {
     let ca = Ca::new();
     let ann = ca.leaf("operator", "ann", &[], 60);
     for (unit, hosts, words) in [
@@ -228,7 +228,7 @@ async fn only_a_coordinator_passes_for_one_and_only_on_its_host() {
 }
 
 #[tokio::test]
-async fn a_daemon_dials_with_its_last_usable_certificate() {
+async fn a_daemon_connects_with_its_last_usable_certificate() {
     let ca = Ca::new();
     let mut server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let files = server.client("a", &ca.leaf("agent", "old", &[], 3_600), &[&ca]);
@@ -257,7 +257,7 @@ async fn a_daemon_dials_with_its_last_usable_certificate() {
 }
 
 #[tokio::test]
-async fn certificates_and_cas_are_replaced_under_open_connections() {
+async fn certificates_and_cas_can_be_replaced_while_connections_are_open() {
     let (old, new) = (Ca::new(), Ca::new());
     let mut server = Server::start(coordinator(&old), &[&old], Limits::default()).await;
     let before = server.client("old", &old.leaf("agent", "a", &[], 3_600), &[&old, &new]);
@@ -265,7 +265,7 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
     let mut kept = server.dial(&before, "127.0.0.1").await.unwrap();
     assert!(server.dial(&after, "127.0.0.1").await.is_err());
 
-    // Nonsense changes nothing, and says so.
+    // An invalid certificate file is ignored, and the failed reload is reported.
     let good = fs::read(&server.files.certificate).unwrap();
     fs::write(&server.files.certificate, "nonsense").unwrap();
     eventually("a failed reload", async || {
@@ -288,7 +288,7 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
     .await
     .unwrap();
 
-    // Both CAs, then a certificate of the new one: who is connected stays so.
+    // Trust both CAs, then switch to a certificate from the new one. Open connections must survive.
     let folder = server.dir.path().join("server");
     coordinator(&old).write(&folder, &[&old, &new]);
     eventually("the new certificate is accepted", async || {
@@ -305,7 +305,7 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
     assert!(kept.works().await);
     let mut young = server.dial(&after, "127.0.0.1").await.unwrap();
 
-    // The old CA goes, and with it who has nothing else.
+    // Removing the old CA closes the connections whose certificates it signed.
     coordinator(&new).write(&folder, &[&new]);
     eventually("the old connection ends", async || !kept.works().await)
         .await
@@ -317,7 +317,7 @@ async fn certificates_and_cas_are_replaced_under_open_connections() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_with_its_certificate() {
+async fn a_connection_is_closed_when_its_certificate_expires() {
     let ca = Ca::new();
     let server = Server::start(coordinator(&ca), &[&ca], Limits::default()).await;
     let files = server.client("a", &ca.leaf("agent", "a", &[], 3), &[&ca]);
@@ -328,7 +328,7 @@ async fn a_connection_ends_with_its_certificate() {
 }
 
 #[tokio::test]
-async fn a_flood_finds_its_bound_and_leaves_room_for_members() {
+async fn a_connection_flood_is_limited_and_coordinators_can_still_connect() {
     let ca = Ca::new();
     let limits = Limits {
         connections: 4,
@@ -349,7 +349,7 @@ async fn a_flood_finds_its_bound_and_leaves_room_for_members() {
     })
     .await
     .unwrap();
-    // The silent ones are thrown out after a while; then there is room again.
+    // Connections that send nothing time out in the handshake, which frees their slots.
     eventually("handshakes time out", async || {
         server.refused("handshake_timeout") >= 8
     })

@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::role::Leaf;
 
-/// None until the daemon has read its list.
+/// The revoked ids; `None` until the daemon has read its list.
 type Ids = Option<BTreeSet<String>>;
 
-/// Clones share one list.
+/// The revocation list. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked(watch::Sender<Ids>);
 
@@ -42,13 +42,13 @@ impl Revoked {
         self.0.borrow().is_some()
     }
 
-    /// Returns when the list has been set.
+    /// Waits until the revocation list has been set.
     pub async fn known(&self) {
         // The sender lives as long as `self`.
         drop(self.0.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Returns when this id is in the list, or with `is_revoked` false when it is not.
+    /// Waits until this id is in the revocation list or, if `is_revoked` is false, until it is not.
     pub async fn wait_until(&self, id: &str, is_revoked: bool) {
         let mut ids = self.0.subscribe();
         drop(ids.wait_for(|ids| has(ids, id) == is_revoked).await);
@@ -68,7 +68,7 @@ impl Revoked {
     }
 }
 
-/// Verifies a client as usual, then against the list. A refusal in the handshake tells the client why.
+/// A client verifier that also checks the revocation list. Refusing during the handshake tells the client the reason.
 #[derive(Debug)]
 pub(crate) struct UnrevokedClients(pub Arc<dyn ClientCertVerifier>, pub Revoked);
 

@@ -22,7 +22,7 @@ use crate::statement_result::{Difference, StatementResult, run};
 use crate::world::World;
 
 const SHARDS: usize = 4;
-/// Orders of the rows in which a server is asked again where answers differ.
+/// How many different row orders are tried on the unsharded server when the results differ.
 const ORDERS: usize = 12;
 
 type Name = (String, String);
@@ -31,13 +31,13 @@ pub struct CaseComparison {
     whole: Conn,
     sharded: OneServer,
     rules: Rules,
-    /// From references to their sources: one server has only those.
+    /// Routing rules from reference tables to their source tables, because the unsharded server has only the sources.
     sources: Rules,
-    /// With all columns that any case certainly means.
+    /// Each table with all the columns that any case unambiguously uses.
     widest: BTreeMap<Name, Table>,
-    /// The tables that are there, and whether they have rows.
+    /// The tables that currently exist, and whether they have rows.
     made: BTreeMap<Name, (Table, bool)>,
-    /// Cases with a right answer that is no error.
+    /// The number of cases with a correct result that is not an error.
     pub compared: usize,
 }
 
@@ -82,7 +82,8 @@ impl CaseComparison {
                 }
             }
         }
-        // The cases select what they do not group by, and put texts into any column. NOW() is the same on both sides.
+        // The cases select ungrouped columns and put strings into any column. A fixed timestamp makes NOW() equal on
+        // both sides.
         for conn in [&mut whole, &mut parts] {
             conn.query_drop("SET sql_mode = '', timestamp = 1700000000")
                 .await?;
@@ -98,7 +99,7 @@ impl CaseComparison {
         })
     }
 
-    /// The statement as the planner gets it, and as one server does.
+    /// Returns the statement in two forms: for the planner, and for the unsharded server.
     fn prepared(&mut self, sql: &str, file: &File<'_>) -> Result<(String, String), Refusal> {
         self.sharded.world.default = file.default.map(str::to_owned);
         let apply = |rules: &Rules, sql: String| {
@@ -110,7 +111,7 @@ impl CaseComparison {
                 "primary",
             );
             match found {
-                // The planner finds the same, and a server is asked whose mistake it is.
+                // The planner will find the same syntax error; the server then shows if the SQL or our parser is wrong.
                 Ok(None) | Err(Refusal::Syntax(_)) => Ok(sql),
                 Ok(Some(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
                 Err(refusal) => Err(refusal),
@@ -120,7 +121,7 @@ impl CaseComparison {
         Ok((sql.clone(), apply(&self.sources, for_one_server(&sql))?))
     }
 
-    /// Adds the columns of a case to its tables, so that they serve for others, too.
+    /// Adds a case's columns to its tables, so that the same tables can serve several cases.
     pub fn learn(&mut self, sql: &str, file: &File<'_>, known: &KnownColumns) {
         let tables = self
             .prepared(sql, file)
@@ -150,7 +151,7 @@ impl CaseComparison {
         if let Plan::Refuse(reason) = Plan::unsharded(&statement) {
             return Ok((Verdict::Refused, format!("{reason:?}")));
         }
-        // With `vitrail_targeted_writes`, one shard takes an INSERT.
+        // With `vitrail_targeted_writes`, an INSERT may target only a single shard.
         if file.target.starts_with("range") && statement.kind == Kind::Insert {
             return Ok((Verdict::Refused, "INSERT into a range of shards".to_owned()));
         }
@@ -179,11 +180,11 @@ impl CaseComparison {
             let expected = run(&mut self.whole, plain.as_bytes()).await?;
             self.whole.query_drop("DO RELEASE_ALL_LOCKS()").await?;
             match expected.code() {
-                // Columns that several tables have now were clear to who wrote it.
+                // Columns added for other cases can make this one ambiguous or invalid, so retry with only its own.
                 Some(1052 | 1054 | 1060 | 1136 | 1222 | 1241) if tables != exact => {
                     tables.clone_from(&exact)
                 }
-                // Our rows are in the way of new ones, too many for a subquery, no JSON, or a circle for a recursion.
+                // Retry without rows: ours caused a duplicate key, a multi-row subquery, bad JSON or endless recursion.
                 Some(1062 | 1242 | 3024 | 3146 | 3636) if has_rows => has_rows = false,
                 _ => {
                     let found = self
@@ -238,7 +239,7 @@ impl CaseComparison {
         plan: &Json,
         tables: &[Table],
     ) -> Result<(Verdict, String)> {
-        // Batches would give the numbers of a sequence to the rows in another order than the one that is compared.
+        // Avoid batches, which would give the rows sequence numbers in a different order than on the unsharded server.
         self.sharded.world.batch_rows = Some(1_000);
         let found = self.sharded.run(sql.as_bytes()).await?;
         if self.sharded.has_refused {
@@ -249,14 +250,15 @@ impl CaseComparison {
         let is_same =
             plans::is_same(plan, &self.sharded.reached, &self.sharded.world, tables) == Some(true);
         let verdict = |other| if is_same { Verdict::Same } else { other };
-        // The text itself is at fault, whatever tables there are, and the client hears what one server says.
+        // The statement is invalid whatever the tables are, and the client gets the same error as from the unsharded
+        // server.
         if matches!(expected.code(), Some(1064 | 1241)) && expected.code() == found.code() {
             return Ok((verdict(Verdict::Better), said));
         }
         if expected.code().is_some() && found.code().is_some() {
             return Ok((verdict(Verdict::Invalid), said));
         }
-        // It asks about the server, the session, a sequence or a vindex.
+        // The statement reaches no shard: it asks about the server, the session, a sequence or a vindex.
         if self.sharded.reached.is_empty()
             && !expected.is_like(&found)
             && !matches!(expected, StatementResult::Changed(_))
@@ -285,7 +287,7 @@ impl CaseComparison {
         )
     }
 
-    /// Makes the tables that are not there as they are to be, and enters the session's keyspace.
+    /// Creates the tables that are missing or differ from the wanted form, and selects the session's keyspace.
     async fn make(&mut self, tables: &[Table], has_rows: bool) -> Result<()> {
         let world = &mut self.sharded.world;
         for table in tables {
@@ -302,7 +304,7 @@ impl CaseComparison {
                 self.whole.query_drop(&step).await.context(step)?;
             }
         }
-        // A DELETE with several tables needs one, whichever it is.
+        // A multi-table DELETE needs a default database, and any one will do.
         Ok(self
             .whole
             .query_drop(format!(
@@ -312,7 +314,7 @@ impl CaseComparison {
             .await?)
     }
 
-    /// After a change, whether the tables have the same rows.
+    /// Whether the sharded and unsharded tables have the same rows after a write.
     async fn have_same_rows(
         &mut self,
         expected: &StatementResult,
@@ -333,8 +335,8 @@ impl CaseComparison {
         Ok(true)
     }
 
-    /// Whether the statement leaves its answer open: the server has ours when its rows lie in another order, or yet another one with as
-    /// many rows.
+    /// Whether the result is nondeterministic: with its rows in another order, the unsharded server returns our result,
+    /// or a third one with the same number of rows.
     async fn in_other_orders(
         &mut self,
         sql: &str,
@@ -382,7 +384,7 @@ impl CaseComparison {
     }
 }
 
-/// Without what only routers know: the range of all shards in a name, and hints for vindexes.
+/// Strips the syntax that only routers understand: the `[-]` shard range in a name, and vindex hints.
 fn for_one_server(sql: &str) -> String {
     let sql = sql.replace("[-]`", "`");
     let hint = ["use vindex (", "ignore vindex ("].iter().find_map(|it| {
@@ -392,7 +394,7 @@ fn for_one_server(sql: &str) -> String {
     hint.unwrap_or(sql)
 }
 
-/// Parameters have no values in the cases.
+/// Replaces a statement's parameters by values, because the cases provide none.
 pub fn with_values(sql: &str) -> String {
     let mut text = String::new();
     let mut rest = sql;
@@ -424,7 +426,7 @@ pub fn with_values(sql: &str) -> String {
     (text + rest).replace('?', "1")
 }
 
-/// Gives each lookup vindex a table of its own: tests of plans name none, or one for several. Their rows may leave its columns out.
+/// Gives each lookup vindex its own table, as Vitess' tests name none or share one. Rows may leave its columns NULL.
 fn complete(keyspace: &mut Keyspace) {
     for (name, vindex) in keyspace
         .vindexes

@@ -10,9 +10,9 @@ use super::Verdict;
 use crate::world::World;
 
 pub enum Reach<'a> {
-    /// The router answers, or the server that the session is at.
+    /// The statement is answered by the router, or by the session's current server.
     Session,
-    /// One shard of this keyspace, be it the only one.
+    /// The statement goes to one shard of this keyspace, which may be its only one.
     One(&'a str),
     All(&'a str),
 }
@@ -24,7 +24,7 @@ pub fn is_query(sql: &str) -> bool {
     )
 }
 
-/// Or why it is refused.
+/// Returns where a statement is routed, or why it is refused.
 pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
     let (sql, options) = (sql.as_bytes(), &LexOptions::default());
     match Command::find(sql, options).map_err(|it| it.to_string())? {
@@ -46,7 +46,7 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
             let target = Target::parse(&String::from_utf8_lossy(&name.name_of(sql)));
             return target.map(|_| Reach::Session).ok_or("no target".to_owned());
         }
-        // These ask the server that the session is at about itself, or about the statement before.
+        // These statements ask the session's current server about itself, or about the previous statement.
         (_, Kind::Show(Show::Warnings | Show::Errors)) => return Ok(Reach::Session),
         _ if [&b"show plugins"[..], b"show engines"].contains(&sql) => return Ok(Reach::Session),
         (Plan::Forward(_), _) => {}
@@ -87,7 +87,7 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
     found.map_err(|it| it.to_string())
 }
 
-/// Compares it with the plan of Vitess.
+/// Compares our routing of a statement with Vitess' plan.
 pub fn verdict(reach: &Reach<'_>, plan: &Json) -> Verdict {
     let mut operator = &plan["Instructions"];
     if operator["Inputs"][0]["OperatorType"] == "Send" {

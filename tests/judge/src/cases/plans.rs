@@ -10,7 +10,7 @@ use super::rows::{Maker, value};
 use super::tables::Table;
 use crate::world::{TestKeyspace, World};
 
-/// Whether the plan's only operator reaches these schemas. None: it has several, or says it in another way.
+/// Whether the plan's single operator reaches these schemas. `None` if it has several, or names its shards another way.
 pub fn is_same(
     plan: &Json,
     ours: &BTreeSet<String>,
@@ -23,7 +23,7 @@ pub fn is_same(
     let variant = operator["Variant"]
         .as_str()
         .or(operator["OperatorType"].as_str())?;
-    // Where no row can match we ask one shard all the same, for the columns and for what COUNT(*) answers.
+    // Even if no row can match, we query one shard, to get the columns and the result of COUNT(*).
     if let "Reference" | "DBA" | "None" | "Lock" | "Next" | "VindexMap" = variant {
         return Some(ours.len() <= 1);
     }
@@ -48,7 +48,7 @@ pub fn is_same(
 fn by_values(operator: &Json, place: &TestKeyspace, tables: &[Table]) -> Option<Vec<usize>> {
     let name = operator["Vindex"].as_str()?;
     let makers = || tables.iter().map(|it| Maker::new(it, place));
-    // Vitess tells the id of a pinned table as a value of `binary`.
+    // Vitess gives the keyspace id of a pinned table as a value of the `binary` vindex.
     if let Some(id) = makers()
         .find_map(|it| it.described?.pinned.clone())
         .filter(|_| name == "binary")

@@ -13,12 +13,12 @@ use crate::world::TestKeyspace;
 /// The unsharded keyspace with the tables of all lookup vindexes.
 pub const LOOKUPS: &str = "lookups";
 
-/// The n-th row of every table has the n-th of these in the columns of its vindexes, so that tables which share a lookup agree.
+/// The values of vindex columns. Row n of every table has the nth value, so that tables sharing a lookup vindex agree.
 const NUMBERS: [&str; 7] = ["1", "2", "3", "4", "5", "42", "12"];
 const TEXTS: [&str; 7] = ["'1'", "'2'", "'abc'", "'bb'", "'5'", "'foo'", "'aa'"];
 
 pub fn value(text: &str) -> Value<'_> {
-    // So Vitess prints 0x04.
+    // This is how Vitess prints a byte such as 0x04.
     if let Some([byte, b'\'']) = text.as_bytes().strip_prefix(b"_binary'") {
         return Value::Signed(i64::from(*byte));
     }
@@ -68,7 +68,7 @@ impl<'a> Maker<'a> {
             .flat_map(|it| &it.vindexes)
             .enumerate();
         let at = match vindexes.find(|(_, it)| it.columns.iter().any(|it| it == column)) {
-            // A second function would put the row elsewhere.
+            // Use NULL, because a second functional vindex would map the row to a different shard.
             Some((1.., vindex)) if vindex.vindex.function().is_some() => return "NULL",
             Some(_) => row,
             None => (row + index / 3) % 5,
@@ -79,7 +79,7 @@ impl<'a> Maker<'a> {
         }
     }
 
-    /// Where a row lies. None: in every shard.
+    /// The keyspace id of a row; `None` if the row is in every shard.
     fn id(&self, row: usize) -> Option<KeyspaceId> {
         let described = self.described?;
         let Some(primary) = described.primary() else {
@@ -144,11 +144,11 @@ impl<'a> Maker<'a> {
         {
             parts.push(format!("UNIQUE ({})", vindex.columns.join(", ")));
         }
-        // Hints name them.
+        // The cases' index hints refer to keys named `a` and `b`.
         parts.join(", ") + ", KEY a (`row`), KEY b (`row`)"
     }
 
-    /// The numbers of its rows, shard by shard.
+    /// The table's row numbers, ordered by shard, as a comma-separated list.
     pub fn order(&self) -> String {
         let mut rows: Vec<usize> = (0..NUMBERS.len()).collect();
         rows.sort_by_key(|row| self.id(*row).map(|id| self.place.owners(&id, &id.next())));
@@ -158,7 +158,7 @@ impl<'a> Maker<'a> {
             .join(", ")
     }
 
-    /// Makes it anew, with rows or without.
+    /// The statements that recreate the table, with or without rows.
     pub fn statements(&self, has_rows: bool) -> Vec<String> {
         let count = if has_rows { NUMBERS.len() } else { 0 };
         let names: Vec<_> = self.table.columns.iter().map(|it| quoted(&it.0)).collect();
@@ -203,7 +203,7 @@ impl<'a> Maker<'a> {
         all
     }
 
-    /// Fills the tables of its lookup vindexes, which other tables may have used.
+    /// The statements that refill the table's lookup vindexes, which other tables may have used.
     pub fn lookups(&self, has_rows: bool) -> Vec<String> {
         let mut all = Vec::new();
         let written = |value: Option<Value<'_>>| match value {
@@ -246,7 +246,7 @@ impl<'a> Maker<'a> {
         all
     }
 
-    /// Where the row lies that a lookup vindex of this table has for a value.
+    /// The keyspace id of the row that one of this table's lookup vindexes finds for a value.
     pub fn looked_up(&self, vindex: &str, wanted: &str) -> Option<KeyspaceId> {
         let column = &self
             .described?

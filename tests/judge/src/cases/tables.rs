@@ -39,7 +39,7 @@ impl Table {
     }
 }
 
-/// The columns of the tables in the files of a folder, which are called as their keyspaces.
+/// The columns of the tables in a folder of schema files. Each file is named after its keyspace.
 #[derive(Default)]
 pub struct KnownColumns(BTreeMap<(String, String), Vec<(String, String)>>);
 
@@ -82,7 +82,7 @@ impl KnownColumns {
     }
 }
 
-/// All stored tables of a statement in which every name has its keyspace, perhaps only with columns that are certainly theirs.
+/// The stored tables of a statement whose table names are all qualified. `is_certain` leaves out ambiguous columns.
 pub fn needed(
     sql: &str,
     world: &World,
@@ -139,7 +139,7 @@ pub fn needed(
     Some(all)
 }
 
-/// What says where a row lies is a number or a text, as its vindex reads it.
+/// Adds each table's vindex columns, as numbers or strings depending on what the vindex reads.
 fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
     for (_, table) in tables {
         let place = world.place(&table.keyspace);
@@ -158,7 +158,7 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
             for (index, column) in vindex.columns.iter().enumerate() {
                 let reads = vindex.vindex.function().map(|it| it.reads(index));
                 if let Some(known) = table.columns.iter_mut().find(|it| it.0 == *column) {
-                    // Else most of our texts would have no shard.
+                    // Use a numeric column, because most of our strings would map to no shard.
                     if reads == Some(Reads::Numbers) {
                         known.1 = "BIGINT".to_owned();
                     }
@@ -175,7 +175,7 @@ fn add_keys(world: &World, tables: &mut [(TableId, Table)]) {
     }
 }
 
-/// Columns by their names in lower case, with the table that they are taken for.
+/// The columns that a statement names, in lower case, each with the table that it is assumed to belong to.
 fn named_columns(
     tree: &Tree,
     sql: &[u8],
@@ -231,7 +231,7 @@ fn named_columns(
     found
 }
 
-/// Of a derived table there is nothing to make: what it selects is named there.
+/// Adds a column to a stored table. Derived tables are skipped, because their own query names their columns.
 fn add_column(tables: &mut [(TableId, Table)], table: TableId, column: &str) {
     if let Some((_, found)) = tables.iter_mut().find(|(id, _)| *id == table) {
         found.add(vec![(column.to_owned(), "BIGINT".to_owned())]);

@@ -6,7 +6,7 @@ use super::expression::{Field, Writer};
 use super::tables::Table;
 
 impl Writer<'_> {
-    /// A statement, and the table that it changes.
+    /// Generates a write, and returns it with the table that it changes.
     pub fn change(&mut self) -> (String, &'static str) {
         self.aliases = 0;
         if self.dice.chance(25) {
@@ -30,7 +30,7 @@ impl Writer<'_> {
             .word(&["INSERT", "INSERT", "INSERT", "INSERT IGNORE", "REPLACE"]);
         let mut columns = table.columns.clone();
         if self.dice.chance(40) {
-            // Some of them, in another order.
+            // Use a subset of the columns, in a different order.
             columns = columns
                 .into_iter()
                 .enumerate()
@@ -102,7 +102,7 @@ impl Writer<'_> {
         conditions.join(" AND ")
     }
 
-    /// Now and then ORDER BY, without ties, and LIMIT.
+    /// Sometimes returns an ORDER BY without ties, followed by a LIMIT.
     fn first_rows(&mut self, table: &Table) -> String {
         let keys: Vec<&str> = table.columns[..table.primary_count]
             .iter()
@@ -118,7 +118,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Rows get another key, and perhaps another shard.
+    /// Generates an UPDATE of the key, which may move rows to another shard.
     fn moved(&mut self, table: &Table) -> String {
         let key = &table.columns[0];
         let (new, old) = (key.value(&mut self.dice), key.value(&mut self.dice));
@@ -128,7 +128,7 @@ impl Writer<'_> {
         )
     }
 
-    /// Rows are inserted once more with another key.
+    /// Generates an INSERT ... SELECT that copies rows under another key.
     fn copy(&mut self, table: &Table) -> String {
         let key = &table.columns[0];
         let (new, old) = (key.value(&mut self.dice), key.value(&mut self.dice));
@@ -141,7 +141,7 @@ impl Writer<'_> {
         )
     }
 
-    /// Another table says which rows change.
+    /// Generates a write whose rows are selected by a join with another table.
     fn joined(&mut self, table: &Table) -> String {
         let other = self.dice.pick(self.tables).clone();
         let (own, others) = (self.fields_of(table, "c"), self.fields_of(&other, "o"));

@@ -20,17 +20,17 @@ use crate::world::World;
 
 const KEYSPACE: &str = "judge";
 const UNSHARDED: &str = "office";
-/// Tries to make a wrong statement smaller.
+/// The maximum number of attempts to shrink a statement that gave a wrong result.
 const TRIES: usize = 150;
 
-/// What both sessions set now and then. Each line takes back the one before.
+/// Session settings that are occasionally applied to both sides. Each line overrides all settings of the others.
 const SESSIONS: [&str; 4] = [
     "SET time_zone = '+00:00', sql_mode = DEFAULT, div_precision_increment = DEFAULT",
     "SET time_zone = '+05:30', sql_mode = DEFAULT, div_precision_increment = 9",
     "SET time_zone = '-11:00', sql_mode = 'ONLY_FULL_GROUP_BY', div_precision_increment = DEFAULT",
     "SET time_zone = '+00:00', sql_mode = 'TRADITIONAL,ONLY_FULL_GROUP_BY,NO_UNSIGNED_SUBTRACTION', div_precision_increment = 1",
 ];
-/// These change what a query shows, and must not change what a write does.
+/// Settings that change how results are returned, but must not change the effect of a write.
 const RESULTS: [&str; 6] = [
     RESULTS_AS_USUAL,
     "SET character_set_results = NULL",
@@ -41,7 +41,7 @@ const RESULTS: [&str; 6] = [
 ];
 const RESULTS_AS_USUAL: &str = "SET character_set_results = utf8mb4, sql_select_limit = DEFAULT";
 
-/// Who answers over shards.
+/// The sharded side of the comparison: the interpreter on one server, or a real router.
 enum Side {
     OneServer(Box<OneServer>),
     Router(Conn),
@@ -71,14 +71,14 @@ impl Side {
 }
 
 pub struct SeedComparison {
-    /// On the schema with all rows.
+    /// The connection to the unsharded schema, which has all rows.
     whole: Conn,
     side: Side,
     reordered: ReorderedTables,
     origin: String,
-    /// What both sessions have set.
+    /// The SET statement that is in effect in both sessions.
     session: &'static str,
-    /// One server has lived through the present statement.
+    /// Whether the server has survived running the current statement unsharded.
     is_harmless: bool,
 }
 
@@ -108,7 +108,7 @@ impl SeedComparison {
         let side = match router {
             None => Side::OneServer(Box::new(OneServer::new(world, server.connect("").await?))),
             Some(router) => {
-                // The client would go on to the socket of the server behind the router.
+                // Otherwise the client library would reconnect to the Unix socket of the server behind the router.
                 let router = OptsBuilder::from_opts(router).prefer_socket(false);
                 let mut conn = Conn::new(router).await.context("connect to the router")?;
                 conn.query_drop("SET time_zone = '+00:00'").await?;
@@ -152,7 +152,7 @@ impl SeedComparison {
         Ok(())
     }
 
-    /// Says on how many replica sets the shards lie now, and how the next statement is played again.
+    /// Sets how many replica sets the shards are spread over, and the instructions for reproducing the next statement.
     pub fn spread(&mut self, sets: usize, origin: String) {
         if let Side::OneServer(sharded) = &mut self.side {
             sharded.world.spread(sets);
@@ -171,7 +171,7 @@ impl SeedComparison {
                 sharded.world.is_lenient = setting.contains("sql_mode = 'ONLY_FULL_GROUP_BY'");
             }
         }
-        // Only a router takes parameters.
+        // Only a real router supports prepared statements with parameters.
         if matches!(self.side, Side::Router(_)) && writer.dice.chance(15) {
             return self.prepared(writer, report).await;
         }
@@ -213,7 +213,7 @@ impl SeedComparison {
         Ok(())
     }
 
-    /// It stays if both sides have done the same.
+    /// Runs a write on both sides. It is committed if both had the same effect, and otherwise rolled back.
     async fn write(
         &mut self,
         sql: &str,
@@ -229,7 +229,7 @@ impl SeedComparison {
             .await
     }
 
-    /// Counts the death of the server: as wrong, unless the client's own text kills it, too.
+    /// Records a server crash. It counts as a wrong result, unless the original unsharded statement causes one too.
     pub fn died(&self, error: &anyhow::Error, report: &mut Report) {
         report.compared += 1;
         match self.is_harmless {
@@ -258,7 +258,7 @@ impl SeedComparison {
         Ok((expected, self.side.run(sql, values).await?))
     }
 
-    /// Both answers, counted. None: it is refused.
+    /// Runs a statement on both sides and counts it in the report. Returns both results, or `None` if it is refused.
     async fn counted(
         &mut self,
         sql: &str,
@@ -290,7 +290,7 @@ impl SeedComparison {
         if expected.code().is_none() && expected.is_like(&found) {
             self.compare_found_rows(sql, report).await?;
         }
-        // Running it again may take another plan, as the estimates of the server change with time.
+        // Save the SQL that was sent now: a rerun may use another plan, as the server's estimates change over time.
         let sent = self.side.sent();
         match self.judge(sql, &expected, &found).await? {
             Judgement::Right => {}
@@ -317,7 +317,7 @@ impl SeedComparison {
         Ok(())
     }
 
-    /// Right after a query that both sides have answered alike.
+    /// Compares FOUND_ROWS() on both sides. Call it right after a query whose results matched.
     async fn compare_found_rows(&mut self, sql: &str, report: &mut Report) -> Result<()> {
         const QUERY: &str = "SELECT FOUND_ROWS()";
         let found = match &mut self.side {
@@ -369,7 +369,7 @@ impl SeedComparison {
             || expected.is_like(&found) && !has_order(sql.as_bytes()))
     }
 
-    /// A statement that is wrong like this one, with the same errors, and perhaps shorter.
+    /// Tries to find a shorter statement that also gives a wrong result, with the same error codes.
     async fn shrink(&mut self, sql: &str, codes: (Option<u16>, Option<u16>)) -> Result<String> {
         let mut small = sql.to_owned();
         let mut texts = smaller(sql.as_bytes()).into_iter();
@@ -395,7 +395,7 @@ impl SeedComparison {
         );
     }
 
-    /// Whether the table has the same rows afterwards.
+    /// Runs a write on both sides, and returns whether the table has the same rows afterwards.
     async fn change(
         &mut self,
         sql: &str,
@@ -415,9 +415,10 @@ impl SeedComparison {
         if is_same && expected.is_like(&found) {
             return Ok(true);
         }
-        // Of several rows that fail, one server tells of the first; shards may tell of another.
+        // If several rows fail, a single server reports the first, but the shards may report another.
         let both_fail = is_same && expected.code().is_some() && found.code().is_some();
-        // The manual lists this: a row that is a duplicate by a lookup vindex reaches no server. 1416 is a bad geometry.
+        // A documented difference: a row that a lookup vindex finds to be a duplicate is never sent to a server. 1416
+        // is a bad geometry.
         let is_skipped = is_same
             && sql.starts_with("INSERT IGNORE")
             && expected.code() == Some(1416)
@@ -440,7 +441,8 @@ impl SeedComparison {
     }
 }
 
-/// The message of a refusal: 1235, or a sharding key that IGNORE would let one server change.
+/// The message, if the sharded side refused the statement: error 1235, or a bad sharding key that IGNORE would adjust
+/// on one server.
 fn refusal<'a>(
     sql: &str,
     expected: &StatementResult,
@@ -456,7 +458,8 @@ fn refusal<'a>(
             code: 1048 | 1406,
             message,
         } if message.contains("shard") => Some(message),
-        // The manual names this: a row that reaches its shard alone is treated as a one-row INSERT, which takes no NULL in any sql_mode.
+        // A documented difference: a row sent to its shard alone becomes a one-row INSERT, which rejects a bad NULL in
+        // every sql_mode.
         StatementResult::Failed {
             code: 1048,
             message,
@@ -465,7 +468,7 @@ fn refusal<'a>(
     }
 }
 
-/// Makes the tables of a schema anew, and leaves the session there.
+/// Recreates the tables of a schema, and leaves it as the session's default database.
 async fn create(conn: &mut Conn, schema: &str, tables: &[Table]) -> Result<()> {
     conn.query_drop(format!("USE `{schema}`")).await?;
     let all = tables

@@ -10,12 +10,12 @@ impl Dice {
         Dice(StdRng::seed_from_u64(seed))
     }
 
-    /// A number below the limit, which is above 0.
+    /// A random number below `limit`, which must be positive.
     pub fn below(&mut self, limit: usize) -> usize {
         self.0.random_range(0..limit)
     }
 
-    /// From the first to the last, both included.
+    /// A random number from `first` to `last`, inclusive.
     pub fn between(&mut self, first: usize, last: usize) -> usize {
         self.0.random_range(first..=last)
     }

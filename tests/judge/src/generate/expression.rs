@@ -4,13 +4,13 @@ use super::dice::Dice;
 use super::tables::Table;
 use super::values::{Class, Kind};
 
-/// A column as it can be written at a place.
+/// A column that is in scope, with the SQL text that refers to it there.
 #[derive(Debug, Clone)]
 pub struct Field {
     pub text: String,
     pub name: String,
     pub kind: Kind,
-    /// It decides where a row lies.
+    /// Whether the column is part of the sharding key.
     pub is_key: bool,
 }
 
@@ -24,7 +24,7 @@ pub struct Writer<'a> {
 const COMPARISONS: [&str; 10] = ["=", "=", "=", "=", "<", ">", "<=", ">=", "<>", "<=>"];
 
 impl Writer<'_> {
-    /// An expression of the class, over the columns or without any.
+    /// Generates an expression of the given class, which may or may not use the columns.
     pub fn value(&mut self, fields: &[Field], class: Class, depth: usize) -> String {
         let alike: Vec<&Field> = fields
             .iter()
@@ -175,7 +175,7 @@ impl Writer<'_> {
         values.join(", ")
     }
 
-    /// What applications ask most: a row, or a few, by the column that decides where they lie.
+    /// Generates the most common kind of condition: one that selects one or a few rows by the sharding key.
     pub fn key_condition(&mut self, fields: &[Field]) -> Option<String> {
         let keys: Vec<Field> = fields.iter().filter(|it| it.is_key).cloned().collect();
         if keys.is_empty() {

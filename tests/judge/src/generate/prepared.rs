@@ -18,7 +18,7 @@ fn order(table: &Table) -> String {
     primary.map(|it| it.name).collect::<Vec<_>>().join(", ")
 }
 
-/// Asks for all rows of the table, in one order.
+/// The query for all rows of the table, in a deterministic order.
 pub fn all_rows(table: &Table) -> String {
     format!("SELECT * FROM {} ORDER BY {}", table.name, order(table))
 }
@@ -29,7 +29,7 @@ pub fn bound(table: &Table, rows: &[Vec<Value>], dice: &mut Dice) -> Bound {
     let (name, key) = (table.name, table.columns[0].name);
     let place = dice.below(table.columns.len());
     let (column, kind) = (table.columns[place].name, table.columns[place].kind);
-    // A BIT is compared as a number, and a driver gives it as bytes.
+    // A BIT is compared as a number, but the driver returns it as bytes.
     let searched = match (&one[place], kind) {
         (Value::Bytes(bytes), Kind::Bit) => Value::UInt(bytes.last().copied().unwrap_or(0).into()),
         (value, _) => value.clone(),

@@ -11,7 +11,7 @@ mod subqueries;
 use super::expression::{Field, Writer};
 use super::values::{Class, Kind};
 
-/// A query with what its columns are, as far as conditions around it need to know.
+/// A generated query, with the names and types of its columns for use in enclosing conditions.
 #[derive(Debug, Clone)]
 pub struct Query {
     pub sql: String,
@@ -100,7 +100,7 @@ impl Writer<'_> {
         }
     }
 
-    /// An order that may leave ties.
+    /// Sometimes returns an ORDER BY or LIMIT clause. The order may leave ties.
     fn order(&mut self) -> String {
         match self.dice.below(5) {
             0 => format!(" ORDER BY 1{}", self.direction()),
@@ -109,7 +109,7 @@ impl Writer<'_> {
         }
     }
 
-    /// One table, its key, and little more.
+    /// Generates a point query: one table, a condition on its key, and little else.
     fn point(&mut self) -> String {
         let (from, fields) = self.table();
         let mut conditions: Vec<String> = self.key_condition(&fields).into_iter().collect();
@@ -134,7 +134,7 @@ impl Writer<'_> {
         format!("SELECT {list} FROM {from}{filter}{lock}")
     }
 
-    /// Each row with what belongs to it, counted and summed up.
+    /// Generates a query that returns each row with aggregates over its related rows in another table.
     fn counted(&mut self) -> String {
         let (one, other) = (
             self.dice.pick(self.tables).clone(),
@@ -173,7 +173,7 @@ impl Writer<'_> {
         )
     }
 
-    /// The newest rows first, some of them.
+    /// Generates a paging query, with ORDER BY and LIMIT.
     fn page(&mut self) -> String {
         let table = self.dice.pick(self.tables).clone();
         let fields = self.fields_of(&table, "");
@@ -201,7 +201,7 @@ impl Writer<'_> {
         )
     }
 
-    /// A SELECT. Columns of the query around it can be named; with classes, it has such columns and no others.
+    /// Generates a SELECT that may use the `outer` query's columns. With `classes`, it selects exactly such columns.
     pub fn select(&mut self, outer: &[Field], depth: usize, classes: Option<&[Class]>) -> Query {
         let (from, mut fields) = self.from(depth);
         let own = fields.clone();
@@ -250,7 +250,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Outside of the statement's own list every column needs a name.
+    /// Gives an expression an alias. Every column of a nested query needs a name.
     fn named(&mut self, text: String, index: usize) -> (String, String) {
         let name = format!("c{index}");
         match self.dice.chance(50) {
@@ -343,7 +343,7 @@ impl Writer<'_> {
     }
 }
 
-/// How a computed value is compared.
+/// The column kind as which a computed value of this class is compared.
 fn kind_of(class: Class) -> Kind {
     match class {
         Class::Number => Kind::Decimal,

@@ -29,7 +29,7 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// A table under its own name or another.
+    /// Generates a table reference, with or without an alias.
     pub fn table(&mut self) -> (String, Vec<Field>) {
         let table = self.dice.pick(self.tables).clone();
         match self.dice.below(4) {
@@ -137,7 +137,7 @@ impl Writer<'_> {
         on
     }
 
-    /// A subquery that has one value.
+    /// Generates a scalar subquery.
     pub fn scalar(&mut self, outer: &[Field], class: Class) -> String {
         let (from, own) = self.from(0);
         let both = [&own[..], outer].concat();
@@ -147,7 +147,7 @@ impl Writer<'_> {
         format!("(SELECT {aggregate}({value}) FROM {from} WHERE {condition})")
     }
 
-    /// EXISTS, IN and comparisons with a query.
+    /// Generates a condition with a subquery: EXISTS, IN or a comparison.
     pub fn about_query(&mut self, outer: &[Field]) -> String {
         let (from, own) = self.from(0);
         let both = [&own[..], outer].concat();
@@ -189,7 +189,7 @@ impl Writer<'_> {
         ];
         for number in 0..self.dice.between(1, 2) {
             let other = self.select(&[], depth, Some(classes));
-            // MySQL 9.7 dies of some that have INTERSECT behind another one.
+            // MySQL 9.7 crashes on some queries that have INTERSECT after another set operator.
             let known = operators.len() - number;
             let operator = self.dice.word(&operators[..known]);
             query.sql = match self.dice.chance(30) {

@@ -17,21 +17,21 @@ pub struct Column {
 pub struct Table {
     pub name: &'static str,
     pub columns: Vec<Column>,
-    /// Those that decide in which shard a row lies come first of all columns. None: it is not spread.
+    /// The number of sharding key columns, which come first in the table. Zero if its rows are not spread over shards.
     pub key_count: usize,
-    /// Columns of the primary key, from the first on.
+    /// The number of leading columns that form the primary key.
     pub primary_count: usize,
     pub is_indexed: bool,
 }
 
 impl Column {
-    /// A literal that is stored as it stands there.
+    /// A random literal that the column stores unchanged.
     pub fn value(&self, dice: &mut Dice) -> &'static str {
         dice.word(self.kind.values())
     }
 }
 
-/// Name, vindex, columns of the key, and how many more belong to the primary key.
+/// A table's name, its vindex, its key columns, and how many of those belong only to the primary key.
 type Form = (
     &'static str,
     &'static str,
@@ -71,10 +71,10 @@ const FORMS: [Form; 14] = [
     ("country", "", &[("id", Kind::Small)], 0),
 ];
 
-/// The tables that own two lookup vindexes each, with what the types of these begin with.
+/// The tables that own two lookup vindexes each, with the prefix of those vindexes' type names.
 const OWNERS: [(&str, &str); 2] = [("account", ""), ("member", "consistent_")];
 
-/// The column, the type, and the keyspace and definition of the table.
+/// For each lookup vindex: its column, its type, and the keyspace and definition of its table.
 const LOOKUPS: [(&str, &str, &str, &str); 2] = [
     (
         "total",
@@ -90,7 +90,8 @@ const LOOKUPS: [(&str, &str, &str, &str); 2] = [
     ),
 ];
 
-/// For transactions of many rows: an owner, and the sharded table of its unique consistent lookup.
+/// The tables for many-row transactions: one that owns a unique consistent lookup vindex, and that vindex's sharded
+/// table.
 pub const SUBSCRIBERS: [(&str, &str); 2] = [
     (
         "judge.subscriber",
@@ -106,7 +107,7 @@ fn is_owner(table: &str) -> bool {
     OWNERS.iter().any(|it| it.0 == table)
 }
 
-/// The paths and definitions of the tables of all lookup vindexes.
+/// The qualified names and definitions of the tables of all lookup vindexes.
 pub fn lookups() -> impl Iterator<Item = (String, String)> {
     OWNERS.iter().flat_map(|(_, prefix)| {
         LOOKUPS.map(|(column, _, keyspace, it)| {
@@ -147,7 +148,7 @@ const OTHERS: [(&str, Kind); 29] = [
     ("embedding", Kind::Vector),
 ];
 
-/// VECTOR came with MySQL 9.
+/// Generates all tables. `has_vectors` allows VECTOR columns, which need MySQL 9.
 pub fn tables(dice: &mut Dice, has_vectors: bool) -> Vec<Table> {
     FORMS
         .iter()
@@ -177,7 +178,7 @@ fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
     for _ in 0..dice.between(3, 7) {
         let (name, kind) = *dice.pick(&OTHERS);
         if columns.iter().all(|it| it.name != name) && (has_vectors || kind != Kind::Vector) {
-            // IGNORE would give a VECTOR no bytes, which MySQL itself cannot copy.
+            // A VECTOR is always nullable: otherwise IGNORE would store an empty one, which MySQL itself cannot copy.
             let is_nullable = dice.chance(75) || kind == Kind::Vector;
             columns.push(Column {
                 name,
@@ -200,7 +201,7 @@ fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
 }
 
 impl Table {
-    /// With its keyspace.
+    /// The table's name, qualified with its keyspace.
     pub fn path(&self) -> String {
         match self.name.contains('.') {
             true => self.name.to_owned(),
@@ -237,7 +238,7 @@ impl Table {
         parts.join(", ")
     }
 
-    /// A row as it is inserted.
+    /// Generates a row for the VALUES list of an INSERT.
     pub fn row(&self, dice: &mut Dice) -> String {
         let values = self.columns.iter().map(|it| match it.is_nullable {
             true if dice.chance(20) => "NULL",
@@ -247,7 +248,7 @@ impl Table {
     }
 }
 
-/// How they are sharded.
+/// The vschema of the generated tables, as JSON.
 pub fn vschema() -> String {
     let mut tables = json!({"country": {"type": "reference"}, "setting": {"pinned": "90"}});
     let mut vindexes = json!({});
@@ -282,7 +283,7 @@ pub fn vschema() -> String {
     json!({"sharded": true, "vindexes": vindexes, "tables": tables}).to_string()
 }
 
-/// Whether tables or columns are called so.
+/// Whether `word` is the name of a generated table or column.
 pub fn is_name(word: &str) -> bool {
     let of_form =
         |(name, _, keys, _): &Form| *name == word || keys.iter().any(|(column, _)| *column == word);

@@ -10,11 +10,11 @@ pub enum Kind {
     Decimal,
     Double,
     Float,
-    /// Without regard to case and accents.
+    /// A case- and accent-insensitive string.
     Text,
-    /// The same, and blanks at the end do not matter.
+    /// Like `Text`, but trailing spaces are ignored too.
     Padded,
-    /// Told apart byte by byte.
+    /// A string with a binary collation.
     Exact,
     Char,
     Bytes,
@@ -28,20 +28,20 @@ pub enum Kind {
     Bit,
     Boolean,
     Timestamp,
-    /// TEXT
+    /// A TEXT column.
     Long,
     FixedBytes,
     Medium,
     Blob,
-    /// In UTF-16.
+    /// A string in UTF-16.
     Wide,
-    /// In a character set that has bytes without a character.
+    /// A string in a character set in which some bytes map to no character.
     Cyrillic,
     Geometry,
     Vector,
 }
 
-/// What can be compared and computed with each other.
+/// A group of types whose values can be compared and combined in expressions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Number,
@@ -128,7 +128,8 @@ impl Kind {
         }
     }
 
-    /// Geometry and vectors are stored, listed and copied, but stand in no expression: MySQL compares them with nothing else.
+    /// False for geometry and vectors, which MySQL cannot compare with other types. They are stored and selected, but
+    /// not used in expressions.
     pub fn is_comparable(self) -> bool {
         !matches!(self, Kind::Geometry | Kind::Vector)
     }
@@ -234,7 +235,7 @@ impl Kind {
         }
     }
 
-    /// Something to compare the column with, now and then in a form in which nobody would store it.
+    /// A literal to compare the column with, sometimes in an unusual form.
     pub fn literal(self, dice: &mut Dice) -> String {
         if dice.chance(75) {
             return (*dice.pick(self.values())).to_owned();

@@ -48,7 +48,7 @@ const ASSIGNMENTS: [&str; 4] = [
 ];
 
 impl Run<'_> {
-    /// Any error is fine, as long as no row is hidden afterwards.
+    /// Runs an ALTER VSCHEMA. It may fail with any error, as long as no row is hidden afterwards.
     async fn alter_vschema(&mut self, kind: &'static str, rest: &str) -> Result<()> {
         let sql = format!("ALTER VSCHEMA {rest}");
         let found = self.at_router(WRITER, &sql).await?;
@@ -112,7 +112,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// As a migration tool does it: a copy takes the table's place.
+    /// Replaces a table by a copy, as online schema migration tools do.
     async fn replace_by_copy(&mut self, table: &str) -> Result<()> {
         self.change(
             WRITER,

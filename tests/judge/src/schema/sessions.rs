@@ -9,9 +9,9 @@ use crate::generate::dice::Dice;
 use crate::report::Report;
 use crate::statement_result::{Cells, StatementResult, run};
 
-/// It writes, with or without a transaction.
+/// The session that writes, with or without a transaction.
 pub const WRITER: usize = 0;
-/// It holds snapshots, and writes only while no transaction is open.
+/// The session that holds snapshots. It writes only while no transaction is open.
 pub const READER: usize = 1;
 const TABLES: usize = 3;
 const VIEWS: usize = 2;
@@ -29,7 +29,7 @@ pub struct Run<'a> {
     pub report: &'a mut Report,
     history: Vec<String>,
     pub has_failed: bool,
-    /// No row has this id or a higher one. It also makes names and unique values.
+    /// The next unused row id. It is also used to generate names and unique values.
     pub next_number: u64,
 }
 
@@ -37,7 +37,7 @@ pub fn literal(cell: &Option<Vec<u8>>) -> String {
     cell.clone().map_or(Value::NULL, Value::Bytes).as_sql(false)
 }
 
-/// 1146 is also the router's error for a table that has lost its vschema entry.
+/// Whether the router refused a statement: with error 1235, or 1146 for a table that has lost its vschema entry.
 fn is_refusal(outcome: &StatementResult) -> bool {
     matches!(outcome, StatementResult::Failed { code, message } if *code == 1235 || *code == 1146 && message.contains("vschema"))
 }
@@ -77,7 +77,7 @@ impl<'a> Run<'a> {
         (0..TABLES).map(|it| format!("t{it}"))
     }
 
-    /// Runs it only at the router.
+    /// Runs a statement at the router only.
     pub async fn at_router(&mut self, session: usize, sql: &str) -> Result<StatementResult> {
         let outcome = run(&mut self.pairs[session].sharded, sql.as_bytes()).await?;
         self.note(session, sql, &outcome);
@@ -101,7 +101,7 @@ impl<'a> Run<'a> {
         self.follow(session, kind, sql, &found).await
     }
 
-    /// The same for a change that the router has answered already.
+    /// Like `change`, for a statement that the router has already run.
     pub async fn follow(
         &mut self,
         session: usize,
@@ -116,7 +116,7 @@ impl<'a> Run<'a> {
         let expected = self.at_server(session, sql).await?;
         self.report.changes += 1;
         self.report.failed += usize::from(expected.code().is_some());
-        // The count of ALTER depends on how the server runs it.
+        // The affected-row count of an ALTER depends on the server's algorithm, so it is not compared.
         match sql.starts_with("ALTER") && expected.code() == found.code() {
             true => self.report.compared += 1,
             false => self.compare(sql, &expected, found),
@@ -144,14 +144,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Returns the server's answer. None: the router refuses the query.
+    /// Compares a query on both sides. Returns the server's result, or `None` if the router refuses the query.
     async fn read(&mut self, session: usize, sql: &str) -> Result<Option<StatementResult>> {
         let expected = self.at_server(session, sql).await?;
         let found = run(&mut self.pairs[session].sharded, sql.as_bytes()).await?;
         if is_refusal(&found) {
             return Ok(None);
         }
-        // The manual lists this: a view whose table is gone fails with the error for that table.
+        // A documented difference: a view whose table was dropped fails with the error for that table.
         if expected.code() == Some(1356) && found.code() == Some(1146) {
             return Ok(None);
         }
@@ -159,7 +159,7 @@ impl<'a> Run<'a> {
         Ok(Some(expected))
     }
 
-    /// Empty if there is no such table.
+    /// The column names of a table; empty if the table does not exist.
     pub async fn columns(&mut self, table: &str) -> Result<Vec<String>> {
         let rows = self
             .at_server(WRITER, &format!("SHOW COLUMNS FROM {table}"))
@@ -201,7 +201,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// A session without a transaction sees what the other one sees, unless that one has a transaction.
+    /// Checks that the table's rows can be found. The reader is checked only if a transaction is open, since it
+    /// otherwise sees the same rows.
     pub async fn check(&mut self, table: &str) -> Result<()> {
         self.find_rows(WRITER, table).await?;
         if self.pairs.iter().any(|it| it.is_in_transaction) {
@@ -220,7 +221,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Leaves the keyspace without tables, views and vschema entries.
+    /// Removes all tables, views and vschema entries from the keyspace.
     pub async fn clear(&mut self) -> Result<()> {
         for session in [WRITER, READER] {
             self.at_router(session, "ROLLBACK").await?;

@@ -10,7 +10,7 @@ use crate::statement_result::{StatementResult, run};
 const ROWS_MAX: usize = 8;
 const COLUMNS: &str = "(id, tenant, code, tag, n)";
 
-/// As literals, in the order of [`COLUMNS`].
+/// A row's values as SQL literals, in the order of [`COLUMNS`].
 type Row = Vec<String>;
 
 impl Run<'_> {
@@ -19,7 +19,8 @@ impl Run<'_> {
             .word(&["'red'", "'RED'", "'blue'", "'grün'", "NULL"])
     }
 
-    /// Some need a wider column, and some are equal only by a case-insensitive collation.
+    /// Generates a value for the column `code`. Some need a wider column, and some are equal only under a
+    /// case-insensitive collation.
     fn code(&mut self) -> String {
         let prefix = self
             .dice
@@ -60,7 +61,8 @@ impl Run<'_> {
         self.change(WRITER, "INSERT", &sql).await.map(drop)
     }
 
-    /// Ids may have gaps, so the server gets the one that the router has given. It fails there if a row has it already.
+    /// Inserts a row with a generated id. Ids may have gaps, so the server gets the id that the router chose, and fails
+    /// if it is a duplicate.
     async fn insert_without_id(&mut self, table: &str) -> Result<()> {
         let mut row = self.new_row();
         row[0] = "NULL".to_owned();
@@ -156,7 +158,7 @@ impl Run<'_> {
         self.check(table).await
     }
 
-    /// One transaction takes a unique value from a row, and gives it to a new one.
+    /// In one transaction, frees a row's unique value and gives it to a new row.
     async fn pass_value(&mut self, table: &str, old: &Row, mut new: Row) -> Result<()> {
         let is_own = !self.pairs[WRITER].is_in_transaction;
         if is_own {
@@ -186,7 +188,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Both sessions send the same upsert at the same time, so the order does not matter.
+    /// Both sessions send the same upsert concurrently. The result does not depend on which one runs first.
     pub(super) async fn write_at_once(&mut self, table: &str) -> Result<()> {
         self.end_transactions().await?;
         let sql = format!(

@@ -17,19 +17,19 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// So many bytes never pass in one test.
+/// More bytes than any test transfers, so in effect no limit.
 const ENDLESS: i64 = i64::MAX / 2;
 
-/// Passes on what comes, until it breaks.
+/// A TCP proxy that forwards data until its byte limit is reached.
 pub struct Proxy {
-    /// Where the replica connects.
+    /// The port that the replica connects to.
     pub port: u16,
     left: Arc<AtomicI64>,
     task: JoinHandle<()>,
 }
 
 impl Proxy {
-    /// To a source on this machine.
+    /// Starts a proxy to a source on localhost.
     pub async fn to(source_port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
@@ -38,7 +38,7 @@ impl Proxy {
         Ok(Self { port, left, task })
     }
 
-    /// After so many more bytes to the replica the connection ends, and there is no other until it is mended.
+    /// Cuts the connection after `bytes` more bytes to the replica. New connections fail until `mend` is called.
     pub fn break_after(&self, bytes: i64) {
         self.left.store(bytes, Ordering::SeqCst);
     }
@@ -66,7 +66,7 @@ async fn serve(listener: TcpListener, source_port: u16, left: Arc<AtomicI64>) {
             };
             let (from_source, mut to_source) = source.into_split();
             let (mut from_replica, to_replica) = replica.into_split();
-            // Both halves end when one of them does.
+            // When one direction ends, the other is closed too.
             tokio::select! {
                 _ = copy(&mut from_replica, &mut to_source) => {}
                 _ = pass(from_source, to_replica, &left) => {}

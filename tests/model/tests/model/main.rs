@@ -18,7 +18,7 @@ fn act(server: usize, action: Action) -> ScriptStep {
     ScriptStep::Do(server, action)
 }
 
-/// A replica of `source`, from nothing.
+/// The steps that set up `server` as a new replica of `source`.
 fn follow(server: usize, source: usize, acknowledges: bool) -> [ScriptStep; 4] {
     let source = endpoint(source);
     [
@@ -81,7 +81,7 @@ fn settle(server: usize, open: &[usize]) -> ScriptStep {
     act(server, Action::SettleAccounts { open })
 }
 
-/// A is primary and B and C acknowledge; then whatever the failover rests on, each time back to that.
+/// Makes A primary with ackers B and C, then tests each behaviour that failover relies on, restoring that setup.
 fn script() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
     steps.extend([settle(A, &[B, C]), settle(B, &[A, C]), settle(C, &[A, B])]);
@@ -100,22 +100,22 @@ fn script() -> Vec<ScriptStep> {
     steps
 }
 
-/// What becomes of a relay log and of the name of the source when a replica is moved.
+/// Tests what happens to the relay log and the reported source when a replica changes its source.
 fn moves() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // Received and not applied, then a move with the applier running, which keeps it.
+    // Changing the source while the applier runs keeps received but unapplied transactions.
     steps.extend([
         ScriptStep::StopApplier(B),
         ScriptStep::Write(A),
         ScriptStep::Write(A),
     ]);
     steps.extend([repoint(B, C), stop(B), apply(B), repoint(B, C), start(B)]);
-    // To where it is: the connection is the same, and so is its server.
+    // Repointing to the current source changes neither the connection nor the reported source server.
     steps.extend([stop(B), repoint(B, C), repoint(B, A), start(B)]);
-    // With both threads stopped it loses what was not applied.
+    // With both threads stopped, changing the source discards the unapplied relay log.
     steps.extend([ScriptStep::StopApplier(B), ScriptStep::Write(A), stop(B)]);
     steps.extend([repoint(B, C), repoint(B, A), start(B), apply(B)]);
-    // A change of everything wants both threads stopped, and loses it too.
+    // Reconfiguring the whole channel requires both threads to be stopped, and also discards the relay log.
     steps.extend([
         ScriptStep::StopApplier(B),
         ScriptStep::Write(A),
@@ -127,13 +127,13 @@ fn moves() -> Vec<ScriptStep> {
     steps
 }
 
-/// Who acknowledges what, and who waits for it.
+/// Tests semi-sync: which replicas acknowledge a write, and which operations wait for that.
 fn acknowledgements() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // Nobody acknowledges: the commit waits, nobody sees it, and whoever wants to close waits too; one acker releases it.
+    // Without an acker, the commit waits and is invisible, and closing the server waits too. One acker releases it.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A)]);
     steps.extend([act(A, Action::CloseServer), start(C), start(B)]);
-    // Received before it acknowledges: it never says so, until something later is acknowledged.
+    // A write received before semi-sync is enabled stays unacknowledged until a later write is acknowledged.
     steps.extend([stop(C), stop(B), acknowledge(B, false), start(B)]);
     steps.extend([
         ScriptStep::Write(A),
@@ -142,50 +142,50 @@ fn acknowledgements() -> Vec<ScriptStep> {
         start(B),
     ]);
     steps.push(ScriptStep::Write(A));
-    // The setting takes effect when the thread starts.
+    // The replica's semi-sync setting takes effect only when its I/O thread starts.
     steps.extend([
         acknowledge(B, false),
         ScriptStep::Write(A),
         acknowledge(B, true),
     ]);
-    // Two acknowledgements, one acker, then the second; fewer and more count also for what waits already.
+    // A commit that needs two acks waits for the second acker. Changing the count also affects waiting commits.
     steps.extend([semi_sync(A, 2), ScriptStep::Write(A), start(C)]);
     steps.extend([stop(C), ScriptStep::Write(A), semi_sync(A, 1), stop(B)]);
     steps.extend([ScriptStep::Write(A), semi_sync(A, 2), start(B), start(C)]);
     steps.push(semi_sync(A, 1));
-    // Semi-sync on before the drain: the applier waits for ackers of its own.
+    // With source semi-sync enabled before the relay log is applied, the applier itself waits for ackers.
     steps.extend([ScriptStep::StopApplier(C), ScriptStep::Write(A), stop(C)]);
     steps.extend([semi_sync(C, 1), apply(C)]);
     steps.extend([act(C, Action::DisableSourceSemiSync), start(C)]);
-    // Locked out, and let in again.
+    // A replica's account is locked out, then admitted again.
     let accounts = vec![account(B)];
     steps.extend([act(A, Action::LockOut { accounts }), stop(C)]);
     steps.extend([ScriptStep::Write(A), settle(A, &[B, C]), start(C)]);
-    // Applications are cut off, replicas are not.
+    // Application sessions are disconnected, but replicas stay connected.
     steps.extend([act(A, Action::CutSessions), ScriptStep::Write(A)]);
     steps.push(act(A, Action::RestoreSessions));
-    // Switched off, semi-sync lets what waits go.
+    // Disabling semi-sync releases the waiting commits.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A)]);
     steps.extend([act(A, Action::DisableSourceSemiSync), semi_sync(A, 1)]);
     steps.extend([start(B), start(C), ScriptStep::Write(A)]);
     steps
 }
 
-/// What hangs, breaks and dies.
+/// Tests frozen servers, broken connections and crashes.
 fn breaks() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // A source that hangs, and wakes.
+    // The source freezes, then resumes.
     steps.extend([
         ScriptStep::Freeze(A),
         ScriptStep::Thaw(A),
         ScriptStep::Write(A),
     ]);
-    // A connection that ends in the middle of a transaction, which is not received: not by a source that comes again either.
+    // A transaction cut off in mid-transfer does not count as received, even after the source restarts.
     steps.extend([stop(C), ScriptStep::WriteHalf(A, B), ScriptStep::Kill(A)]);
     steps.push(ScriptStep::Start(A));
     steps.extend(open(A, 1));
     steps.extend([ScriptStep::Mend(A, B), ScriptStep::Write(A), start(C)]);
-    // A kill with a tail that nobody has: the next start commits it, and whoever comes gets it.
+    // The source is killed with unreplicated transactions. Its restart commits them, and replicas then get them.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A), ScriptStep::Kill(A)]);
     steps.extend([
         ScriptStep::Start(A),
@@ -194,7 +194,7 @@ fn breaks() -> Vec<ScriptStep> {
         start(C),
     ]);
     steps.extend(open(A, 1));
-    // A replica that is killed with a backlog keeps it, and knows whom it has reached.
+    // A killed replica keeps its unapplied relay log, and remembers which source it had connected to.
     steps.extend([
         ScriptStep::StopApplier(B),
         ScriptStep::Write(A),
@@ -210,10 +210,10 @@ fn breaks() -> Vec<ScriptStep> {
     steps
 }
 
-/// What is lost with a host, cut, copied and forgotten.
+/// Tests power loss, binary log truncation, CLONE and resetting replication.
 fn ends() -> Vec<ScriptStep> {
     let mut steps = Vec::new();
-    // Without power it loses a backlog that was not on disk.
+    // A power loss discards the unapplied relay log that was not yet on disk.
     steps.extend([
         ScriptStep::StopApplier(B),
         ScriptStep::Write(A),
@@ -221,12 +221,12 @@ fn ends() -> Vec<ScriptStep> {
     ]);
     steps.extend([ScriptStep::LosePower(B), ScriptStep::Start(B), apply(B)]);
     steps.extend([acknowledge(B, true), start(B), ScriptStep::Write(A)]);
-    // A tail that nobody has, and that is cut before the next start.
+    // Unreplicated transactions are truncated from the binary log before the next start.
     steps.extend([stop(B), stop(C), ScriptStep::Write(A), ScriptStep::Kill(A)]);
     steps.extend([ScriptStep::CutTail(A, B), ScriptStep::Start(A)]);
     steps.extend(open(A, 1));
     steps.extend([start(B), start(C), ScriptStep::Write(A)]);
-    // A copy has the donor's channel and none of its relay log.
+    // A clone has the donor's replication channel, but none of its relay log.
     let copy = |donor| {
         let action = Action::Clone {
             donor: endpoint(donor),
@@ -244,7 +244,7 @@ fn ends() -> Vec<ScriptStep> {
     steps.extend([copy(B), apply(C), act(C, Action::ResetReplication)]);
     steps.extend(follow(C, A, true));
     steps.push(ScriptStep::Write(A));
-    // A channel that is forgotten.
+    // The replication channel is reset.
     steps.extend([ScriptStep::StopApplier(B), ScriptStep::Write(A)]);
     steps.extend([
         act(B, Action::ResetReplication),
@@ -256,7 +256,7 @@ fn ends() -> Vec<ScriptStep> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=servers"]
-async fn the_model_looks_like_mysqld_after_every_step() {
+async fn the_model_matches_real_mysqld_after_every_step() {
     let mut models = Models::new(SERVERS);
     let mut reals = Reals::new(SERVERS).await;
     let mut differences = Vec::new();
@@ -268,7 +268,7 @@ async fn the_model_looks_like_mysqld_after_every_step() {
         let stops = |step: &ScriptStep| matches!(step, ScriptStep::Do(_, Action::StopIoThread));
         let follows = |next: &ScriptStep| stops(next) || matches!(next, ScriptStep::Do(B | C, _));
         if stops(step) && script.get(number + 1).is_some_and(follows) {
-            // A source takes a second to notice: what replicas do after that is looked at together with it.
+            // A source takes a second to notice a stopped replica, so compare after the replicas' following steps.
             assert_eq!(refused, expected.refused, "step {number} {step:?}");
             continue;
         }

@@ -37,19 +37,18 @@ use vt_sim::failover::script::{
 
 use super::line::Proxy;
 
-/// A slow machine starts a server within this; everything else is faster.
+/// Long enough to start a server on a slow machine; all other steps are faster.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Looks that must agree, one after another, before a step counts as done: what waits for nothing has happened by then.
+/// A step is done once this many consecutive observations match, so that immediate effects have all happened.
 const LOOKS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(20);
-/// Of a transaction that is to be received in part: more rows than one event holds.
+/// The rows of a transaction that is to be received only in part: more than fit in one binlog event.
 const PARTS: usize = 10;
-/// The line ends after some of them, and after more than all heartbeats until then.
+/// The connection is cut after this many bytes: within that transaction, even allowing for earlier heartbeats.
 const HALF_BYTES: i64 = 40_000;
-/// A piece of an event.
+/// The length of the partial event that a simulated power loss leaves in the relay log.
 const TORN_BYTES: u64 = 30;
 
-/// A real server.
 struct Real {
     index: usize,
     directory: TempDir,
@@ -58,11 +57,11 @@ struct Real {
     process: Option<Child>,
     frozen: bool,
     admin: Option<(AdminConn, AdminConn)>,
-    /// All that it ever had, the newest last.
+    /// Every `server_uuid` that this server has had, the newest last.
     uuids: Vec<String>,
 }
 
-/// The servers, the lines between them by replica and source, and the writes of their clients.
+/// The servers, the proxies between them (indexed by replica, then source), and their clients' writes.
 pub struct Reals {
     servers: Vec<Real>,
     lines: Vec<Vec<Proxy>>,
@@ -207,10 +206,10 @@ impl Real {
         done.is_ok()
     }
 
-    /// Without a guard it ends when it has the data.
+    /// Clones the donor. There is no guard to restart mysqld, so it exits once it has the data.
     async fn copy(&mut self, own: AdminConn, donor: &Endpoint) -> bool {
         let (conn, _) = self.admin.as_mut().expect("it runs");
-        // As the agent does: mysqld refuses to clone where nothing at all may be written.
+        // Allow writes first, as the agent does: mysqld refuses CLONE while it is completely read-only.
         let opened = fence::open_for_agent(conn).await;
         opened.expect("a server that the agent may write to");
         let password = passwords().replication;
@@ -241,7 +240,7 @@ impl Real {
         true
     }
 
-    /// Nothing of a relay log need be on disk before it is applied: what follows that place is cut off in the middle of an event.
+    /// Simulates a power loss. Unapplied relay log may not be on disk, so it is truncated in the middle of an event.
     async fn lose_power(&mut self) {
         let (conn, _) = self.admin.as_mut().expect("it runs");
         let row = conn.row("SHOW REPLICA STATUS").await.expect("an answer");
@@ -280,7 +279,7 @@ impl Real {
         let clients = clients.first().and_then(|text| text.parse().ok());
         let rows = "SELECT DISTINCT id FROM script.t ORDER BY id";
         let rows: Vec<u64> = match conn.rows(rows).await {
-            // There is no such table yet.
+            // The table does not exist yet.
             Err(error) if error.code().is_some() && !error.ends_connection() => Vec::new(),
             rows => words(rows)?,
         };
@@ -299,10 +298,10 @@ impl Drop for Real {
 }
 
 impl Reals {
-    /// So many that run.
+    /// Starts `count` servers.
     pub async fn new(count: usize) -> Self {
         let mut servers: Vec<Real> = Vec::new();
-        // The kernel could give a port of its own choice to a line, or to another test, before mysqld has taken it.
+        // Use reserved ports: the kernel could give an ephemeral one to a proxy or another test before mysqld binds it.
         let first_port = vt_kit::ports::cluster_base().expect("free ports") + 100;
         for (index, port) in (0..count).zip(first_port..) {
             servers.push(Real::new(index, port).await);
@@ -334,7 +333,7 @@ impl Reals {
         }
     }
 
-    /// Where a replica finds the server that stands for this one of the model.
+    /// The real address at which `replica` reaches the modelled server that `action` names.
     fn address(&self, replica: usize, action: &Action) -> Endpoint {
         let index_of = |modelled: &Endpoint| {
             let mut all = 0..self.servers.len();
@@ -354,7 +353,7 @@ impl Reals {
         }
     }
 
-    /// Whether it was refused.
+    /// Executes the step, and returns whether the server refused it.
     pub async fn take(&mut self, step: &ScriptStep) -> bool {
         match *step {
             ScriptStep::Do(server, ref action) => {
@@ -470,7 +469,7 @@ impl Reals {
         ServerState::Up(Box::new(looks))
     }
 
-    /// Looks until it sees what is expected, several times in a row; or returns what it sees at last.
+    /// Polls until the expected state is seen several times in a row. On timeout, returns the last state seen.
     pub async fn settle(&mut self, refused: bool, expected: &Observation) -> Observation {
         let deadline = Instant::now() + PATIENCE / 4;
         let mut agreeing = 0;

@@ -4,32 +4,32 @@ use std::collections::BTreeMap;
 
 use super::Violation;
 
-/// From this value on, no client of the cluster wrote it: it belongs on no primary.
+/// Values from this one upwards were not written by the cluster's clients, and must not be on any primary.
 pub const STRANGERS: u64 = 1 << 60;
 
-/// Every value that was acknowledged, and where.
+/// Every acknowledged value, and where it was acknowledged.
 #[derive(Debug, Default)]
 pub struct AckedWrites {
     acknowledged: BTreeMap<u64, String>,
 }
 
 impl AckedWrites {
-    /// A client got OK for this value.
+    /// Records that a client got OK for this value.
     pub fn acknowledged(&mut self, value: u64, place: String) {
         self.acknowledged.insert(value, place);
     }
 
-    /// Whether a client got OK for it.
+    /// Whether a client got OK for this value.
     pub fn has(&self, value: u64) -> bool {
         self.acknowledged.contains_key(&value)
     }
 
-    /// How many there are.
+    /// The number of acknowledged writes.
     pub fn count(&self) -> usize {
         self.acknowledged.len()
     }
 
-    /// A tablet opens as primary, or the world ends with it as primary, with these values in its tables.
+    /// Checks the values in a primary's tables, when it opens or when the run ends.
     pub fn held_by(&self, who: &str, values: &BTreeMap<u64, u32>) -> Result<(), Violation> {
         if let Some((value, _)) = values.range(STRANGERS..).next() {
             return Err(format!("{who} has value {value}, which a stranger wrote"));

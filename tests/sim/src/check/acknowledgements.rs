@@ -14,13 +14,13 @@ pub struct Acknowledgements {
 }
 
 impl Acknowledgements {
-    /// A tablet acknowledged these.
+    /// Records that the tablet acknowledged these transactions.
     pub fn gave(&mut self, tablet: usize, transactions: &GtidSet) {
         let given = self.given.entry(tablet).or_default();
         *given = given.union(transactions);
     }
 
-    /// Its data were replaced by a copy that has these.
+    /// Records that the tablet's data was replaced by a clone with the transactions `executed`.
     pub fn copied(&mut self, tablet: usize, executed: &GtidSet) {
         if let Some(given) = self.given.get_mut(&tablet) {
             let lost = given.subtract(executed);
@@ -28,7 +28,7 @@ impl Acknowledgements {
         }
     }
 
-    /// Its agent says this.
+    /// Checks an agent's report against the transactions that its tablet has acknowledged.
     pub fn told(&mut self, tablet: usize, report: &Report) -> Result<(), Violation> {
         let Some(gtid) = &report.gtid else {
             return Ok(());

@@ -6,10 +6,10 @@ use vt_proto::epoch::Epoch;
 
 use super::Violation;
 
-/// What was wrong with a primary so long ago is no reason any more: the longest wait for a proof is 5 s, and it is reported and decided.
+/// An older fault cannot justify a failover. This allows 5 s to prove a failure, plus time to report and decide.
 const REASON_AGE_MS_MAX: u64 = 7_000;
 
-/// When something was wrong with each tablet last, and the newest epoch that was revoked.
+/// The time of each tablet's latest fault, and the newest epoch that was revoked.
 #[derive(Debug, Default)]
 pub struct Deposed {
     impaired_ms: BTreeMap<usize, u64>,
@@ -17,12 +17,12 @@ pub struct Deposed {
 }
 
 impl Deposed {
-    /// Something is wrong with this tablet, or between its agent and the coordinators.
+    /// Records a fault of this tablet, or of the network between its agent and the coordinators.
     pub fn impaired(&mut self, tablet: usize, now_ms: u64) {
         self.impaired_ms.insert(tablet, now_ms);
     }
 
-    /// The epoch before this one is revoked.
+    /// Checks that a recent fault of `tablet` justifies revoking the epoch before `epoch`.
     pub fn revoked(
         &mut self,
         tablet: usize,

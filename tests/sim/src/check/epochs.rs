@@ -10,7 +10,7 @@ use vt_proto::{
 
 use super::Violation;
 
-/// The highest numbers that were seen where.
+/// The highest epochs and generations seen at each agent and router.
 #[derive(Debug, Default)]
 pub struct Epochs {
     agents: BTreeMap<usize, (Epoch, Generation)>,
@@ -18,7 +18,7 @@ pub struct Epochs {
 }
 
 impl Epochs {
-    /// What an agent has on disk.
+    /// Checks that the epoch and generation on an agent's disk have not decreased.
     pub fn agent(
         &mut self,
         host: usize,
@@ -34,12 +34,12 @@ impl Epochs {
         }
     }
 
-    /// An agent has lost its disk.
+    /// Forgets an agent's numbers, because it has lost its disk.
     pub fn forgotten(&mut self, host: usize) {
         self.agents.remove(&host);
     }
 
-    /// A snapshot that a router took because its version is newer.
+    /// Checks that no epoch decreases when a router accepts a newer routing snapshot.
     pub fn router(&mut self, host: usize, snapshot: &RoutingSnapshot) -> Result<(), Violation> {
         for set in &snapshot.replica_sets {
             let key = (host, set.name.clone());

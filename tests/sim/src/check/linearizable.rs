@@ -17,17 +17,17 @@ pub use history::{Answer, Call, Change, History, Operation, OperationId};
 use model::PlacedOperation;
 use search::{Furthest, Searched};
 
-/// States that the search may remember for one partition before it gives up: some seconds and some hundred megabytes.
+/// The most states that the search memoizes per partition before it gives up: some seconds, some hundred MB.
 pub const STATES_MAX: usize = 2_000_000;
-/// Operations that an explanation shows on either side of the place where no order goes on.
+/// How many operations a failure report shows before and after the point at which the search got stuck.
 const EXPLAINED_MAX: usize = 12;
 
 /// Why a history is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// No order explains it.
+    /// No order of the operations is consistent with the responses.
     NotLinearizable(String),
-    /// The search was given up: nothing is known, which is as bad.
+    /// The search gave up without a result, which also counts as a failure.
     Undecided(String),
 }
 
@@ -40,12 +40,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Whether the history is linearizable, every partition of it; the first that is not explains why.
+/// Checks that every partition of the history is linearizable. The error explains the first that is not.
 pub fn check(history: &History) -> Result<(), Failure> {
     check_within(history, STATES_MAX)
 }
 
-/// The same with another bound on the states that are remembered for one partition.
+/// Like [`check`], with a custom limit on the states memoized for one partition.
 pub fn check_within(history: &History, states_max: usize) -> Result<(), Failure> {
     for partition in partitions(history) {
         let names = records_of(&partition);
@@ -67,7 +67,7 @@ pub fn check_within(history: &History, states_max: usize) -> Result<(), Failure>
     Ok(())
 }
 
-/// The operations that matter, by groups of records that are touched together, in order of their calls.
+/// Splits the relevant operations by groups of records that are accessed together, keeping the order of calls.
 fn partitions(history: &History) -> Vec<Vec<&Operation>> {
     let mut group_of: BTreeMap<&str, usize> = BTreeMap::new();
     let mut groups: Vec<Vec<&str>> = Vec::new();
@@ -119,7 +119,7 @@ fn records_of<'a>(partition: &[&'a Operation]) -> Vec<&'a str> {
     records
 }
 
-/// The partition as it was known when `answers` of its operations had been answered: what was open then is open here.
+/// The partition's history up to its first `answers` responses. Operations still pending then have no response.
 fn prefix<'a>(
     partition: &[&'a Operation],
     names: &[&str],
@@ -139,7 +139,7 @@ fn prefix<'a>(
     model::put_together(steps.collect())
 }
 
-/// Finds the answer at which it became impossible (no earlier prefix is impossible) and tells how far an order gets.
+/// Finds the first response that makes the history non-linearizable, and reports the longest valid order.
 fn explain(partition: &[&Operation], states_max: usize) -> Failure {
     let names = records_of(partition);
     let total = partition.iter().filter(|o| o.answered().is_some()).count();

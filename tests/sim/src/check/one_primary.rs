@@ -6,7 +6,7 @@ use vt_proto::epoch::Epoch;
 
 use super::Violation;
 
-/// Every OK that was given, by its order in true time.
+/// Tracks the OKs that clients got, in real-time order.
 #[derive(Debug, Default)]
 pub struct OnePrimary {
     highest: Epoch,
@@ -14,16 +14,16 @@ pub struct OnePrimary {
 }
 
 impl OnePrimary {
-    /// The epoch of the newest acknowledgement, and who gave it.
+    /// The epoch of the newest acknowledgement, and the tablet that gave it.
     pub fn newest(&self) -> Option<(Epoch, usize)> {
         let tablet = self.primary_of.get(&self.highest)?;
         Some((self.highest, *tablet))
     }
 
-    /// A tablet said OK to a client in this epoch. `kept`: the newest primary has the write too.
+    /// Records that a tablet sent OK to a client in this epoch. `kept`: the newest primary has the write too.
     ///
-    /// A late OK of an ended epoch is right if the write is kept: its acknowledgements were given before the epoch was
-    /// revoked, and only the old primary, asleep, had not read them.
+    /// A late OK from an ended epoch is valid if the write is kept: the replicas acknowledged it before the epoch was
+    /// revoked, and the old primary was only paused and had not yet read their acknowledgements.
     pub fn acknowledged(
         &mut self,
         tablet: usize,
@@ -48,7 +48,7 @@ impl OnePrimary {
         }
     }
 
-    /// The tablets that could acknowledge at this moment.
+    /// Checks that at most one tablet can acknowledge writes at this moment.
     pub fn able(&self, tablets: &[usize]) -> Result<(), Violation> {
         if tablets.len() > 1 {
             return Err(format!(

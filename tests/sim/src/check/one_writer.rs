@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use super::Violation;
 
-/// More changes than any run has: two servers that take turns with every write.
+/// More changes of writer than any run has. It is reached only if two servers alternate with every write.
 const CHANGES_MAX: usize = 1_000;
 
 /// An acknowledged write.
@@ -20,7 +20,7 @@ pub struct Write {
     pub ended: Instant,
 }
 
-/// Whether primaries that followed each other like this explain these writes.
+/// Checks that the acknowledged writes are consistent with this sequence of primaries.
 pub fn check(writes: Vec<Write>, primaries: &[String]) -> Result<(), Violation> {
     let writers = writers(writes);
     let mut known = primaries.iter();
@@ -34,7 +34,7 @@ pub fn check(writes: Vec<Write>, primaries: &[String]) -> Result<(), Violation> 
     ))
 }
 
-/// Who wrote, one after the other. A write belongs to the earlier one if it began before the first OK of the later one.
+/// The sequence of writing servers. A write counts for the earlier server if it began before the next one's first OK.
 fn writers(mut writes: Vec<Write>) -> Vec<String> {
     let mut found = Vec::new();
     while let Some(first) = writes.iter().min_by_key(|it| it.ended) {
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn writers_follow_the_primaries() {
+    fn the_order_of_writing_servers_must_match_the_order_of_primaries() {
         let moved = [("a", 0, 1), ("a", 1, 5), ("b", 3, 4), ("b", 5, 6)];
         assert!(check_names(&moved, &["a", "b"]));
         assert!(check_names(&moved, &["a", "c", "b"]));
@@ -88,10 +88,10 @@ mod tests {
     }
 
     #[test]
-    fn two_that_write_at_once_are_found() {
+    fn two_servers_that_write_concurrently_are_detected() {
         let both = [("a", 0, 1), ("b", 3, 4), ("a", 4, 5), ("b", 5, 6)];
         assert!(!check_names(&both, &["a", "b"]));
-        // An answer that was under way is none of that.
+        // A late OK for a write that was already in flight is not a violation.
         let late = [("a", 0, 1), ("a", 2, 9), ("b", 3, 4), ("b", 5, 6)];
         assert!(check_names(&late, &["a", "b"]));
     }

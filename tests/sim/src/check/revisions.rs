@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Violation;
 
-/// When something was asked and answered, and the place in the log from which it was answered.
+/// The times of a call and its response, and the log index at which it was answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedAnswer {
     pub called: u64,
@@ -15,7 +15,7 @@ pub struct TimedAnswer {
     pub is_write: bool,
 }
 
-/// Every write has a revision of its own; whatever begins after an answer stands behind it in the log.
+/// Checks that each write has a unique revision, and that a call made after a response is not earlier in the log.
 pub fn check(all: &[TimedAnswer]) -> Result<(), Violation> {
     let mut by_revision = BTreeMap::new();
     for seen in all.iter().filter(|seen| seen.is_write) {
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_in_the_log_follow_true_time() {
+    fn log_indexes_must_agree_with_real_time_order() {
         let write = |called, answered, index| TimedAnswer {
             called,
             answered,

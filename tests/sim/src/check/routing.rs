@@ -9,7 +9,7 @@ use vt_proto::{
 
 use super::Violation;
 
-/// What decides where a router sends writes.
+/// The fields that determine where a router sends writes.
 type WriteRoute = (Epoch, ServingState, Option<TabletAlias>);
 
 /// Watches a sharded keyspace and a replica set that no fault touches.
@@ -46,7 +46,7 @@ impl Routing {
         self.has_keyspace && self.route.is_some()
     }
 
-    /// A coordinator has published this snapshot.
+    /// Checks a snapshot that a coordinator has published.
     pub fn published(&mut self, snapshot: &RoutingSnapshot) -> Result<(), Violation> {
         for keyspace in &snapshot.keyspaces {
             check_cover(keyspace)?;

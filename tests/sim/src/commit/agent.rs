@@ -14,7 +14,7 @@ use super::{
     server::{Entry, Pending, SETS, SetEpoch, Shared, index, name},
 };
 
-/// The row by which a primary proves that it still is one.
+/// The row that a primary writes to prove that it is still the primary.
 pub const PROBE: CommitId = CommitId(0);
 
 struct Question {
@@ -33,7 +33,7 @@ struct Cleaning {
 
 pub struct Agent {
     pub place: SetEpoch,
-    /// The epoch of each replica set, as far as it has heard.
+    /// The latest epoch of each replica set that this agent knows of.
     pub routing: [usize; SETS],
     watch: Watch,
     question: Option<Question>,
@@ -58,7 +58,7 @@ impl Agent {
         }
     }
 
-    /// Whether the answer that came with this write counts.
+    /// Whether the result that came with this write can be trusted. `None` while the write is pending.
     fn believes(write: Pending, shared: &mut Shared) -> Option<bool> {
         let outcome = shared.outcome(write)?;
         Some(outcome || shared.sabotage == Some(Sabotage::BelievesAnyPrimary))

@@ -14,7 +14,7 @@ use super::{
 pub struct Transfer {
     pub id: CommitId,
     pub writers: Vec<usize>,
-    /// What its client has heard. `None`: the commit is under way.
+    /// The outcome that the client received. `None`: the commit is in progress.
     pub told: Option<CommitOutcome>,
     places: Vec<SetEpoch>,
     rounds: Vec<Round>,
@@ -83,7 +83,7 @@ impl Transfer {
         }
     }
 
-    /// `None`: it waits.
+    /// Sends one step to its server, and returns whether it succeeded. `None`: the step is still waiting.
     fn send(&mut self, at: usize, shared: &mut Shared) -> Option<bool> {
         let (index, action, _) = self.running[at];
         let (id, place, decider) = (self.id, self.places[index], self.places[0].0);
@@ -109,7 +109,7 @@ impl Transfer {
         None
     }
 
-    /// Also when the router dies, which its client takes for [`Outcome::Unknown`].
+    /// Ends the transfer. Also called when the router dies, which the client sees as [`Outcome::Unknown`].
     pub fn end(&mut self, outcome: CommitOutcome, shared: &mut Shared) {
         shared.note(|| format!("the client of {:?} hears {outcome:?}", self.id));
         for place in &self.places {

@@ -23,9 +23,9 @@ pub enum Entry {
     Prepare(CommitId, usize),
     /// XA COMMIT or XA ROLLBACK.
     End(CommitId, usize, bool),
-    /// The decider's commit: where branches are, and whether it has rows itself.
+    /// The decider's commit: the replica sets that have branches, and whether the decider has rows itself.
     Decision(CommitId, Vec<ReplicaSetName>, bool),
-    /// An agent's insert of a decision without participants, unless there is one.
+    /// An agent's insert of a decision without participants. It has no effect if a decision exists.
     Asked(CommitId),
     Delete(Vec<CommitId>),
 }
@@ -39,13 +39,13 @@ pub struct Server {
     pub is_replaced: bool,
     /// The transfers whose rows are committed here.
     pub rows: BTreeSet<CommitId>,
-    /// With their deciders.
+    /// The prepared branches, each with its deciding replica set.
     pub prepared: BTreeMap<CommitId, usize>,
     pub decisions: BTreeMap<CommitId, Vec<ReplicaSetName>>,
     /// Decision rows that an open transaction has locked.
     pub locked: BTreeSet<CommitId>,
     pub gate_holders: BTreeSet<CommitId>,
-    /// A reader holds the gate or waits for it.
+    /// A snapshot reader holds the commit gate's lock or waits for it.
     pub is_gate_wanted: bool,
 }
 
@@ -91,7 +91,7 @@ impl Server {
         self.prepared.contains_key(&id) && !self.is_committing(id)
     }
 
-    /// The connection of a transaction ends. A commit that has begun goes on, and a prepared branch keeps its locks.
+    /// Closes a transaction's connection. A commit in progress continues, and a prepared branch keeps its locks.
     pub fn disconnect(&mut self, id: CommitId) {
         if !self.is_committing(id) && !self.prepared.contains_key(&id) {
             self.locked.remove(&id);
@@ -146,7 +146,7 @@ impl Shared {
         (place, log.len())
     }
 
-    /// Whether the write was acknowledged, or will never be as far as its client can tell. `None`: it still waits.
+    /// Whether the write was acknowledged (`false`: its client will never see that). `None`: it is still waiting.
     pub fn outcome(&mut self, (place, length): Pending) -> Option<bool> {
         let server = self.at(place);
         match server.acknowledged >= length {

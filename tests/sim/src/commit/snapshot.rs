@@ -40,7 +40,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Returns what it has seen once it has ended: nothing if it has failed.
+    /// Advances the reader. Once it has ended, returns the contents that it saw, which are empty if it failed.
     pub fn step(&mut self, shared: &mut Shared) -> Option<Contents> {
         let has_failed = shared.now_ms - self.since_ms > WAIT_MS_MAX
             || self

@@ -1,4 +1,4 @@
-//! Draws the faults of a seed, and lets one actor after the other take a step.
+//! Generates the faults of a seed, and steps the actors one after another.
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use vt_agent_core::atomic_commit::CommitOutcome as Told;
@@ -15,7 +15,7 @@ use super::{
 use crate::{check::Violation, stories::RunResult};
 
 const STEP_MS: u64 = 2;
-/// Transfers begin and faults happen until then.
+/// Transfers start and faults are injected until this time.
 const BUSY_MS: u64 = 8_000;
 const CALM_MS_MAX: u64 = 60_000;
 const TRANSFERS_AT_ONCE: usize = 5;
@@ -24,11 +24,11 @@ const RESTORES: usize = 5;
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     PrimaryDies(usize),
-    /// It is replaced, and goes on answering.
+    /// The primary is replaced, but keeps answering.
     PrimaryIsCutOff(usize),
     RouterDies,
     AgentRestarts(usize),
-    /// No routing arrives for so many milliseconds.
+    /// No routing updates arrive for this many milliseconds.
     CoordinatorsFail(u64),
 }
 

@@ -7,7 +7,7 @@ use super::{
     world::host_at,
 };
 
-/// What `source` knows of those over whose connections it gets acknowledgements now.
+/// The ackers that are currently connected to `source`, as it sees them.
 pub(super) fn ackers_seen(hosts: &[Host], source: usize) -> Ackers {
     let known = hosts[source].mysqld.run.ackers.iter();
     let newest = known

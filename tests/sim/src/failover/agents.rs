@@ -22,7 +22,7 @@ use super::{
 
 /// Agents report this often when nothing changes.
 const REPORT_MS: u64 = 200;
-/// Between two turns of an agent's loop.
+/// The interval between two iterations of an agent's loop.
 const TURN_MS: u64 = 20;
 
 impl World {
@@ -58,7 +58,7 @@ impl World {
         self.after(1, SimEvent::AgentTurn { host, life });
     }
 
-    /// The agent's process ends; its connection to the coordinator too.
+    /// Stops the agent's process, which also closes its connection to the coordinator.
     pub(super) fn agent_stop(&mut self, host: usize) {
         if self.hosts[host].agent.is_some() {
             self.break_uplink(host);
@@ -88,7 +88,7 @@ impl World {
         self.after(TURN_MS / 2 + jitter_ms, SimEvent::AgentTurn { host, life });
     }
 
-    /// Compares, reports, and starts the next action.
+    /// One iteration of the agent: compares observed and desired state, reports, and starts the next action.
     fn think(&mut self, host: usize) {
         let persisted = &self.hosts[host].persisted;
         let result = self
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// Connects to a member that says that it leads; leaves one that ended or does not answer.
+    /// Connects the agent to a coordinator that claims to be leader; disconnects from a dead or unresponsive one.
     fn keep_uplink(&mut self, host: usize) {
         let node = node(host);
         let Some(agent) = &mut self.hosts[host].agent else {
@@ -279,7 +279,7 @@ impl World {
             }
             Err(_) => return,
         }
-        // What is followed may only be replaced by something newer.
+        // The current desired state may be replaced only by a newer generation.
         let newer = agent.desired.as_ref().is_none_or(|current| {
             desired.generation > current.generation || sabotage == Some(Sabotage::IgnoreEpoch)
         });
@@ -298,7 +298,7 @@ impl World {
         }
     }
 
-    /// A router that is where the changes begin takes them, any other the whole state: both must come to the same.
+    /// Delivers a routing update. If its delta starts at the router's version, applying it must give the full snapshot.
     pub(super) fn routing_arrives(&mut self, host: usize, update: &RoutingUpdate) {
         let snapshot = &update.snapshot;
         let known = &self.routers[host];
@@ -346,7 +346,7 @@ impl World {
             return;
         }
         if !self.agent_lives(host, life) {
-            // The agent ended while it was under way: a file is written or not, a statement ran or did not.
+            // The agent stopped during the action, so the action may or may not have taken effect.
             let ran = !matches!(
                 action,
                 Action::Persist(_) | Action::KeepOrder { .. } | Action::StartWork(_)
@@ -391,7 +391,7 @@ impl World {
                 host_state.kept_order = followed;
                 Ok(())
             }
-            // What becomes of it is told when it ends.
+            // The outcome of background work is reported when the work ends.
             Action::StartWork(_) => Ok(()),
             Action::StartMysqld => self.start_mysqld(host),
             Action::LockOut { accounts } => self.lock_out(host, accounts),
@@ -425,8 +425,8 @@ impl World {
         self.note(|| format!("tablet {host}: persists {record:?}"));
     }
 
-    /// From here on clients may write: everything that was ever acknowledged must be here.
-    /// One that opens in an ended epoch, because it slept, cannot acknowledge; other checkers see to that.
+    /// Checks that a primary has every acknowledged write when it opens for clients. One that opens in an ended epoch,
+    /// after a pause, cannot acknowledge writes; other checkers verify that.
     fn opens(&mut self, host: usize) {
         let epoch = self.hosts[host].persisted.promised;
         if self
@@ -484,7 +484,7 @@ impl World {
             return Err("the donor is not reached".to_owned());
         }
         let run = &self.hosts[source].mysqld.run;
-        // It waits for whatever waits, which is no matter while acknowledgements come.
+        // CLONE waits for the donor's pending commits, which blocks it only if the donor has too few ackers.
         if !run.waiters.is_empty() && ackers::ackers_of(&self.hosts, source) < run.acks as usize {
             return Err("the donor's transactions wait for acknowledgements".to_owned());
         }
@@ -540,7 +540,7 @@ impl World {
         }
     }
 
-    /// Work that waited for acknowledgements has them.
+    /// Tells the agent that one of its own writes has received its acknowledgements.
     pub(super) fn work_acknowledged(&mut self, host: usize, what: &What) {
         let now_ms = self.now_ms;
         let (epoch, incarnation) = (
@@ -574,7 +574,7 @@ impl World {
     }
 }
 
-/// What a coordinator should hear at once.
+/// Whether the report has changed in a way that must be sent to the coordinator immediately.
 fn is_news(last: &Report, report: &Report) -> bool {
     let facts = |report: &Report| {
         (
@@ -594,7 +594,7 @@ fn is_news(last: &Report, report: &Report) -> bool {
                 .map(|r| (r.io == ThreadState::On, r.sql == ThreadState::On)),
         )
     };
-    // While it waits for a decision, progress is news too.
+    // While a revoked tablet waits for a decision, changes of its GTID position are also sent immediately.
     let progress = report.revoked.is_some() && last.gtid != report.gtid;
     facts(last) != facts(report) || progress
 }

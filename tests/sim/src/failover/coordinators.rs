@@ -11,24 +11,24 @@ use vt_coordinator_core::{
 
 use crate::random::Random;
 
-/// Members of the group.
+/// The number of coordinators.
 pub const MEMBERS: usize = 3;
 
-/// One member.
+/// One simulated coordinator.
 #[derive(Debug)]
 pub struct Member {
     pub core: Core,
     pub alive: bool,
-    /// Which start this is.
+    /// Counts the starts of this process.
     pub life: u64,
     pub paused_until_ms: u64,
-    /// Offset of its wall clock: it must not matter.
+    /// The offset of this member's wall clock, which must not affect any decision.
     pub wall_offset_ms: u64,
-    /// A state that was kept as a snapshot; it restarts from this one and replays what follows.
+    /// The last snapshot. A restart loads it and replays the later log entries.
     pub snapshot: State,
-    /// When it will notice that it leads no more.
+    /// When this member will notice that it is no longer the leader.
     pub steps_down_ms: Option<u64>,
-    /// When its core took its last step.
+    /// When this member's core took its last step.
     pub stepped_ms: u64,
 }
 
@@ -52,12 +52,12 @@ impl Member {
         }
     }
 
-    /// Whether it does anything now.
+    /// Whether this member is alive and not paused.
     pub fn is_working(&self, now_ms: u64) -> bool {
         self.alive && now_ms >= self.paused_until_ms
     }
 
-    /// Its clocks.
+    /// This member's monotonic and wall clocks.
     pub fn now(&self, now_ms: u64) -> Now {
         Now {
             monotonic_ms: now_ms,
@@ -66,22 +66,22 @@ impl Member {
     }
 }
 
-/// The log as raft guarantees it.
+/// A model of the replicated log, with raft's guarantees.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// What is committed; the first entry has index 1.
+    /// The committed entries; the first has index 1.
     pub entries: Vec<Command>,
-    /// Who can commit now.
+    /// The member that can currently commit.
     pub leader: Option<usize>,
     pub term: u64,
-    /// Proposals on their way to a majority: who proposed them, in which term.
+    /// Proposals that have not yet reached a majority, each with its term.
     pub pending: Vec<(u64, Command)>,
-    /// Since when nobody who can commit is seen.
+    /// Since when there has been no leader that can commit.
     pub leaderless_since_ms: Option<u64>,
 }
 
 impl Log {
-    /// Takes a proposal of a member that can commit; drops one of a member that only believes that it leads.
+    /// Accepts a proposal from the actual leader, and drops one from a member that only believes it is leader.
     pub fn propose(&mut self, member: usize, command: Command) -> bool {
         let can = self.leader == Some(member);
         if can {
@@ -104,7 +104,7 @@ impl Log {
         Some((applied + 1, command.clone()))
     }
 
-    /// A new term: what the old leader had under way is committed up to somewhere, the rest is lost.
+    /// Starts a new term. A random prefix of the old leader's pending proposals is committed; the rest is lost.
     pub fn elect(&mut self, leader: usize, random: &mut Random) {
         let kept = random.between(0, self.pending.len() as u64) as usize;
         let pending = std::mem::take(&mut self.pending);

@@ -6,7 +6,7 @@ use super::world::{World, node};
 use crate::check::Violation;
 
 impl World {
-    /// A primary that works and commits, whose agent reaches the coordinators, is deposed by nobody, whatever its replicas say.
+    /// Checks that replicas' reports do not depose a primary that commits and whose agent reaches the coordinators.
     pub(super) fn deposed_for_a_reason(&mut self) -> Result<(), Violation> {
         let now_ms = self.now_ms;
         for host in 0..self.hosts.len() {
@@ -28,7 +28,7 @@ impl World {
         }
     }
 
-    /// What everybody has, for the trace of a story that ends badly.
+    /// Writes each tablet's state to the trace, for a run that fails.
     pub(super) fn note_tablets(&mut self) {
         for host in 0..self.hosts.len() {
             let state = &self.hosts[host];
@@ -63,18 +63,18 @@ impl World {
         let node = node(host);
         let uplink = state.agent.as_ref().and_then(|agent| agent.uplink);
         let uplink = uplink.map(|(member, _)| member);
-        // An agent stays with a coordinator that stands still while another leads.
+        // An agent may stay connected to a paused coordinator while another one is the leader.
         let is_heard = uplink.is_some_and(|member| {
             self.log.leader == Some(member) && self.network.connected(node, member)
         });
-        // Its ackers may have lost it: then another primary is looked for.
+        // The primary's ackers may have lost their connection to it, which justifies a failover.
         let commits_wait = state
             .write_probe(self.now_ms)
             .and_then(|probe| probe.failure)
             .is_some_and(|failure| failure.cause == WriteCause::Acknowledgements);
         let is_slow =
             state.suffering.has_bad_disk() || commits_wait || state.waits_for_acks(self.now_ms);
-        // One that was chosen and cannot apply what its epoch starts with never opens.
+        // A new primary that cannot apply the transactions from before its epoch never opens.
         let channel = state.mysqld.replication.as_ref();
         let is_stuck = channel.is_some_and(|channel| channel.sql_error.is_some());
         state.is_working(self.now_ms) && is_heard && !is_slow && !is_stuck

@@ -11,24 +11,24 @@ use super::{
 };
 use crate::random::Random;
 
-/// The agent gives a row, and a block, so long.
+/// The timeout of the agent's write probe (a row) and disk probe (a block).
 const PROBE_LIMIT_MS: u64 = 1_000;
-/// Between two rows; blocks come twice as often.
+/// The interval between write probes; disk probes run twice as often.
 const ROW_PERIOD_MS: u64 = 500;
-/// A client's writes that hang on one server: more of them change nothing.
+/// The most client writes that are kept hanging on one server; more would not change the outcome.
 const HANGING_MAX: usize = 20;
-/// What is written to a stalled disk is given up after this.
+/// The timeout of a write to a stalled disk.
 const DISK_WRITE_LIMIT_MS: u64 = 10_000;
-/// Where nothing else fails, writes go on elsewhere within this: a row every half second, a second for it, half a second of the
-/// coordinator, a slow STOP, and the failover itself.
+/// Without other faults, writes must resume on another tablet within this time: 0.5 s between write probes, their 1 s
+/// timeout, 0.5 s at the coordinator, a slow STOP, and the failover itself.
 const WRITES_GO_ON_MS: u64 = 5_000;
-/// And this much later where orders are lost: each is sent again half a second after it, and may be lost or slow again.
+/// Extra time if desired states are lost: each is resent after 0.5 s, and may be lost or delayed again.
 const ORDERS_LOST_MS: u64 = 3_000;
-/// Of a hundred writes to a server with too much to do.
+/// The percentage of writes that get no response from an overloaded server.
 const SATURATED_PERCENT_LOST: u64 = 90;
 
 impl Host {
-    /// A commit that does not get into the binary log. True if the disk is such that it hangs.
+    /// If the disk is bad, makes the commit hang before it reaches the binary log, and returns true.
     pub fn hang(&mut self, what: &What) -> bool {
         let hangs = self.suffering.has_bad_disk();
         let is_client = matches!(what, What::Write(_));
@@ -38,7 +38,7 @@ impl Host {
         hangs
     }
 
-    /// Notes since when the head of the commits has been waiting.
+    /// Records since when the first commit in the queue has been waiting.
     pub fn look_at_waiters(&mut self, now_ms: u64) {
         let head = self.mysqld.run.waiters.first().map(|it| &it.transaction);
         let known = self.suffering.head.as_ref().map(|(head, _)| head);
@@ -47,7 +47,7 @@ impl Host {
         }
     }
 
-    /// What the agent's block tells.
+    /// The result of the agent's disk probe.
     pub fn disk_probe(&self, now_ms: u64) -> DiskProbe {
         let late = now_ms.saturating_sub(self.suffering.block_since_ms) > PROBE_LIMIT_MS;
         let state = match self.suffering.disk {
@@ -61,7 +61,7 @@ impl Host {
         }
     }
 
-    /// What the agent's row tells, while this is an open primary.
+    /// The result of the agent's write probe. `None` unless this is an open primary.
     pub fn write_probe(&self, now_ms: u64) -> Option<WriteProbe> {
         let (run, suffering) = (&self.mysqld.run, &self.suffering);
         if !self.has_process() || run.read_only || run.super_read_only {
@@ -87,27 +87,27 @@ impl Host {
         })
     }
 
-    /// Whether a commit waits for its acknowledgements for longer than a row may take, be it the first of an epoch, before anybody else may
-    /// write.
+    /// Whether a commit has waited for acknowledgements longer than the probe timeout. That includes an epoch's first
+    /// commit, made before clients may write.
     pub fn waits_for_acks(&self, now_ms: u64) -> bool {
         let head = self.suffering.head.as_ref();
         head.is_some_and(|(_, since_ms)| now_ms.saturating_sub(*since_ms) > PROBE_LIMIT_MS)
     }
 
-    /// How long an action takes to fail for the disk's sake; nothing if it need not wait for it.
+    /// The time after which an action times out on a stalled disk. `None` if the action does not wait for the disk.
     pub fn disk_limit_ms(&self, action: &Action) -> Option<u64> {
         let hangs = self.suffering.disk == DiskState::Stalled && self.writes_to_disk(action);
         hangs.then_some(DISK_WRITE_LIMIT_MS)
     }
 
-    /// Why the disk keeps an action from taking effect.
+    /// Returns an error if a disk fault prevents the action.
     pub fn disk_refuses(&self, action: &Action) -> Result<(), String> {
         let suffering = &self.suffering;
         let closes = matches!(action, Action::CloseServer | Action::CloseForDemotion);
         if closes && !suffering.hanging.is_empty() {
             return Err("a commit hangs".to_owned());
         }
-        // A thread that writes to a relay log without space does not stop.
+        // An I/O thread that is blocked on a full disk while writing the relay log cannot be stopped.
         let stops = *action == Action::StopIoThread && self.mysqld.replication.is_some();
         if suffering.has_bad_disk() && (stops || self.writes_to_disk(action)) {
             return Err(format!("its disk is {:?}", suffering.disk));
@@ -133,7 +133,7 @@ impl Host {
     }
 }
 
-/// Faults of disks and of saturation, beside the schedule of all others so that those stay as they were.
+/// Generates disk and overload faults, separately from the main schedule so that it does not change.
 pub fn schedule(random: &mut Random, focus: Focus, hosts: usize, end_ms: u64) -> Vec<Fault> {
     let primary_only = matches!(focus, Focus::Disks | Focus::Saturation);
     if !primary_only && (focus != Focus::All || random.chance(50)) {
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Only where all others follow, and suffice to acknowledge what one of them writes, is there a bound to hold.
+    /// Whether all other tablets replicate from the primary and suffice to replace it. Only then is there a time limit.
     pub(super) fn can_go_on_without(&self, primary: usize) -> bool {
         let acks = self.hosts[primary].mysqld.run.acks as usize;
         let follows = |host: &Host| {
@@ -231,7 +231,7 @@ impl World {
         }
     }
 
-    /// The disk works again: what hung goes on, where the process still lives.
+    /// Ends a disk or overload fault. Hanging commits continue if mysqld is still running.
     pub(super) fn relieve(&mut self, host: usize) {
         let suffering = &mut self.hosts[host].suffering;
         suffering.by = None;
@@ -245,12 +245,12 @@ impl World {
         }
     }
 
-    /// Whether a client's write gets no answer because the server has too much to do.
+    /// Whether a client's write gets no response because the server is overloaded.
     pub(super) fn is_lost_in_the_crowd(&mut self, host: usize) -> bool {
         self.hosts[host].suffering.saturated && self.client_random.chance(SATURATED_PERCENT_LOST)
     }
 
-    /// The primary could not write since then: another must have acknowledged something meanwhile.
+    /// Checks that another tablet has acknowledged a write since `since_ms`, when `host` became unable to write.
     pub(super) fn writes_go_on(&mut self, host: usize, since_ms: u64) {
         let newest = self.acknowledged_ms.iter().filter(|(by, _)| **by != host);
         let goes_on = newest.into_iter().any(|(_, at_ms)| *at_ms > since_ms);

@@ -4,7 +4,7 @@ use vt_agent_core::Action;
 
 use super::host::{Host, Life};
 
-/// What changes an agent's host alone.
+/// Applies an action that affects only the agent's own host.
 pub(super) fn local_effect(host: &mut Host, action: &Action, now_ms: u64) -> Result<(), String> {
     match action {
         Action::WriteFenceMarker { epoch } => host.fence_marker = Some(*epoch),
@@ -44,7 +44,7 @@ fn statement(host: &mut Host, action: &Action, now_ms: u64) -> Result<(), String
             return mysqld.configure(source.clone(), now_ms);
         }
         Action::SetReplicaSemiSync { enabled } => mysqld.run.replica_semi_sync = *enabled,
-        // Whether it may write or not: the shell opens it for itself where it must.
+        // This succeeds even on a read-only server: the real agent makes it writable for itself if necessary.
         Action::SettleAccounts { open } => {
             let open = open.iter().map(|account| (account.clone(), false));
             mysqld.accounts.extend(open);

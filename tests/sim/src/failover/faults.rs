@@ -4,7 +4,7 @@
 use super::FAULTS_END_MS;
 use crate::random::Random;
 
-/// One kind of fault with its victim.
+/// A kind of fault, with its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     KillMysqld {
@@ -24,7 +24,7 @@ pub enum Kind {
     Reinstall {
         host: usize,
     },
-    /// The machine stands still and wakes with stale beliefs.
+    /// The whole host is paused, and resumes with stale state.
     PauseHost {
         host: usize,
     },
@@ -34,17 +34,17 @@ pub enum Kind {
     StallApplier {
         host: usize,
     },
-    /// On every server that runs, a client opens a transaction that blocks the applier. It never leaves, also when all else is healed.
+    /// On every running server, a client opens a transaction that blocks the applier. It stays even after all repairs.
     IdleReaders,
-    /// Its data are changed behind replication's back: it cannot apply what comes next. Only other data heal that.
+    /// The tablet's data is changed outside replication, so its applier fails. Only a clone repairs that.
     BreakData {
         host: usize,
     },
-    /// Somebody writes on a replica, past its primary.
+    /// A client writes directly to a replica, bypassing the primary.
     WriteOnReplica {
         host: usize,
     },
-    /// The host is cut off from everybody.
+    /// The host is cut off from all other nodes.
     IsolateHost {
         host: usize,
     },
@@ -56,7 +56,7 @@ pub enum Kind {
     CutFromTablets {
         host: usize,
     },
-    /// One direction between two nodes.
+    /// Cuts the link between two nodes in one direction.
     CutOneWay {
         from: usize,
         to: usize,
@@ -67,14 +67,14 @@ pub enum Kind {
     PauseCoordinator {
         member: usize,
     },
-    /// All of them stand still, so that whoever leads still leads when they wake.
+    /// All coordinators pause together, so the leader is still the leader when they resume.
     PauseCoordinators,
     IsolateCoordinator {
         member: usize,
     },
-    /// Leadership moves although nobody failed.
+    /// Leadership moves to another coordinator without any failure.
     MoveLeadership,
-    /// Leadership moves to and fro while a failover runs: the moment it matters.
+    /// Kills the mysqld of the serving primary.
     KillPrimary,
     KillLeader,
     Switchover {
@@ -83,33 +83,33 @@ pub enum Kind {
     CreateKeyspace {
         number: u64,
     },
-    /// Somebody gives a tablet up that does not answer, without accepting any loss.
+    /// An operator deletes an unresponsive tablet, without accepting any data loss.
     DeleteTablet {
         host: usize,
     },
-    /// Another durability policy is asked for.
+    /// An operator requests a different durability policy.
     Policy {
         acks: u32,
         cross_cell: bool,
     },
-    /// The disk of a host, or of the primary, is full or takes nothing.
+    /// The disk of a host (`None`: of the primary) is full or stalled.
     BadDisk {
         host: Option<usize>,
         full: bool,
     },
-    /// The host gets the processors now and then: everybody there is late, and nobody is dead.
+    /// The host is starved of CPU: all its processes are slow, but none is dead.
     Starve {
         host: usize,
     },
-    /// What one tablet sends to another takes seconds on its way, as a huge transaction does on a slow link.
+    /// Replication between tablets is delayed by seconds, like a huge transaction on a slow link.
     SlowLinks,
-    /// A mysqld, or the primary's, has too much to do.
+    /// The mysqld of a host (`None`: of the primary) is overloaded.
     Saturate {
         host: Option<usize>,
     },
 }
 
-/// A fault in time.
+/// A fault, with its start time and duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub at_ms: u64,
@@ -120,13 +120,13 @@ pub struct Fault {
 /// The first fault comes after this: the replica set has formed by then, or is forming.
 const FIRST_MS: u64 = 1_000;
 
-/// Kinds of faults, as weights of a schedule are numbered.
+/// The number of fault kinds that have a weight in a schedule.
 const KINDS: usize = 18;
 
-/// Which kinds a schedule is made of.
+/// Selects the kinds of fault in a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
-    /// All; each seed leaves some out and exaggerates others.
+    /// All kinds; each seed omits some and makes others more frequent.
     All,
     /// Replicas that lose their source while the coordinators lose the primary.
     Disconnection,
@@ -134,25 +134,25 @@ pub enum Focus {
     Backlog,
     /// Replicas that are lost for long while their agents answer, and primaries that die.
     Loss,
-    /// Hosts that are lost for long, perhaps with a mysqld that is alive, and primaries that die; beside all else.
+    /// Long host outages, possibly with mysqld still running, and primaries that die, in addition to other faults.
     HostLoss,
-    /// The same, with people who delete the lost tablets; they come back all the same.
+    /// Like `HostLoss`, but operators delete the lost tablets, which later come back anyway.
     Deletion,
-    /// Leaders that come, go and come back while primaries die.
+    /// The coordinators' leader changes repeatedly while primaries die.
     Leadership,
-    /// Coordinators that sleep all at once while links between tablets break, and nothing else: no primary may be deposed.
+    /// Only simultaneous pauses of all coordinators, and broken links between tablets: no primary may be deposed.
     Sleep,
-    /// Policies that change while primaries die and replicas come and go.
+    /// The durability policy changes while primaries die and replicas fail and return.
     Policy,
     /// Primaries whose disk fills or stalls, and nothing else.
     Disks,
-    /// Primaries with too much to do, and nothing else.
+    /// Only overloaded primaries.
     Saturation,
     /// Replicas that cannot apply what they receive while primaries die.
     Broken,
-    /// Replicas on which somebody writes while primaries die.
+    /// Direct writes on replicas while primaries die.
     Strangers,
-    /// A host that comes back empty, and primaries that die around that.
+    /// A host comes back with empty disks, and primaries die around that time.
     Reinstallation,
     /// Hosts and links that are slow, and nothing else: no primary may be deposed.
     Slow,
@@ -165,11 +165,11 @@ impl Focus {
         let kinds: &[usize] = match self {
             Focus::All => return (0..KINDS).map(|_| *random.pick(&[0, 0, 1, 1, 4])).collect(),
             Focus::HostLoss | Focus::Deletion if random.chance(50) => &[],
-            // Rarely a leader that changes: each would give the lost one its time anew.
+            // Few leader changes, because each would restart the timeout for the lost host.
             Focus::HostLoss | Focus::Deletion => &[3, 5, 6, 9, 14, 16],
             Focus::Disconnection => &[1, 4, 7, 8, 9],
             Focus::Backlog => &[6, 9, 14],
-            // Leaders and primaries that change would each give it its time anew.
+            // No changes of leader or primary, because each would restart the timeout for the lost replica.
             Focus::Loss => &[9],
             Focus::Leadership => &[1, 11, 12, 13, 14],
             Focus::Policy => &[0, 1, 4, 7, 8, 13, 14, 16],
@@ -177,7 +177,7 @@ impl Focus {
             Focus::Readers => &[1, 14, 16],
             Focus::Strangers if random.chance(50) => &[],
             Focus::Strangers => &[0, 2, 7, 14, 16],
-            // No loss of power: with a whole host it is more than one acknowledgement promises to survive.
+            // No power loss: together with a lost host, it exceeds what one acknowledgement is guaranteed to survive.
             Focus::Reinstallation => &[0, 1, 6, 7, 9, 16],
             Focus::Sleep | Focus::Disks | Focus::Saturation | Focus::Slow => &[],
         };
@@ -226,7 +226,7 @@ pub fn schedule(
     }
 }
 
-/// Faults beside the schedule, each kind from a generator of its own so that none shifts the others.
+/// Generates faults in addition to the main schedule. Each kind has its own random generator, so none affects another.
 pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Fault> {
     let random = |word| Random::new(seed).fork(word);
     let mut faults = long_loss(&mut random("loss"), focus, hosts);
@@ -247,7 +247,7 @@ pub fn beside(seed: u64, focus: Focus, hosts: usize, members: usize) -> Vec<Faul
     faults
 }
 
-/// A replica that is lost for longer than an acker may be, and a primary that dies around the end of that.
+/// A replica is unreachable for longer than the acker timeout, and the primary dies around the end of that.
 fn long_loss(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Loss || (focus == Focus::All && random.chance(40));
     if !wanted {
@@ -271,7 +271,7 @@ fn long_loss(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     vec![loss, death]
 }
 
-/// Coordinators that sleep for longer than a silence takes.
+/// Pauses coordinators for longer than it takes to declare a tablet silent.
 fn sleeps(random: &mut Random, focus: Focus, hosts: usize, members: usize) -> Vec<Fault> {
     let alone = focus == Focus::Sleep;
     if !alone && (focus != Focus::All || random.chance(75)) {
@@ -290,7 +290,7 @@ fn sleeps(random: &mut Random, focus: Focus, hosts: usize, members: usize) -> Ve
             return faults;
         }
         let host = |random: &mut Random| members + random.between(0, hosts as u64 - 1) as usize;
-        // Broken since before the sleep, so that the first that is heard after it is that an acker has lost its source.
+        // The link breaks before the pause, so the first report after it says that an acker has lost its source.
         let before_ms = random.between(300, 1_500);
         let cut = Fault {
             at_ms: at_ms - before_ms,
@@ -306,7 +306,7 @@ fn sleeps(random: &mut Random, focus: Focus, hosts: usize, members: usize) -> Ve
     }
 }
 
-/// Replicas whose data are changed. Of two tablets the replica is the only acker, which cannot be replaced.
+/// Corrupts the data of replicas. Skipped with two tablets, where the only acker could not be replaced.
 fn breaks(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Broken || (focus == Focus::All && random.chance(20));
     if !wanted || hosts < 3 {
@@ -323,8 +323,8 @@ fn breaks(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     (0..count).map(one).collect()
 }
 
-/// Replicas on which somebody writes, and primaries that die soon after. Of two tablets the replica is the only acker, which cannot be
-/// replaced.
+/// Direct writes on replicas, each soon followed by the primary's death. Skipped with two tablets, where the only acker
+/// could not be replaced.
 fn strangers(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     let wanted = focus == Focus::Strangers || (focus == Focus::All && random.chance(20));
     if !wanted || hosts < 3 {
@@ -349,7 +349,7 @@ fn strangers(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     (0..count).flat_map(pair).collect()
 }
 
-/// One host that comes back empty, since more of them are more than is promised; and primaries that die before it has caught up, or later.
+/// One host comes back empty (more would exceed the guarantee), and primaries die before or after it catches up.
 fn reinstallation(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     if focus != Focus::Reinstallation {
         return Vec::new();
@@ -374,7 +374,7 @@ fn reinstallation(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault>
     [loss].into_iter().chain(deaths).collect()
 }
 
-/// Hosts without processor time, one or all, and links on which everything takes long.
+/// CPU starvation of one or all hosts, and slow links.
 fn slowness(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     if focus != Focus::Slow {
         return Vec::new();
@@ -400,7 +400,7 @@ fn slowness(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     faults
 }
 
-/// Readers that block the appliers, and a primary that dies before or after the applier's limit.
+/// Readers that block the appliers, and a primary that dies before or after the applier's lock wait limit.
 fn readers(random: &mut Random, focus: Focus) -> Vec<Fault> {
     if focus != Focus::Readers {
         return Vec::new();
@@ -417,7 +417,7 @@ fn readers(random: &mut Random, focus: Focus) -> Vec<Fault> {
     ]
 }
 
-/// Policies that are asked for, a few in each story.
+/// A few changes of the durability policy in each run.
 fn policies(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     if focus != Focus::Policy {
         return Vec::new();
@@ -440,8 +440,8 @@ fn policies(random: &mut Random, focus: Focus, hosts: usize) -> Vec<Fault> {
     }
 }
 
-/// Two hosts are silent for longer than an acker may be, one after the other: dead, cut off whole, or with an agent that is cut off or
-/// dead and a mysqld that goes on. Primaries die around the ends.
+/// Two hosts in turn are silent for longer than the acker timeout: dead, isolated, or with a dead or cut-off agent
+/// while mysqld keeps running. Primaries die around the end of each outage.
 fn host_losses(random: &mut Random, hosts: usize) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut at_ms = random.between(1_500, 4_000);
@@ -470,7 +470,7 @@ fn host_losses(random: &mut Random, hosts: usize) -> Vec<Fault> {
     faults
 }
 
-/// What is refused is asked for again, until the host is back; and primaries move on, also back to one that knew the lost tablet.
+/// Retries deleting each lost tablet until its host is back. The primary also changes, even back to one that knew it.
 fn deletions(random: &mut Random, losses: &[Fault]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for loss in losses {

@@ -10,9 +10,9 @@ use super::{
     world::{SimEvent, World, host_at, node},
 };
 
-/// Without a leader that can commit for so long, another is elected.
+/// A new leader is elected after this long without a leader that can commit.
 const ELECTION_MS: u64 = 600;
-/// For so long a deposed leader may believe that it leads.
+/// The longest time for which a deposed leader still believes that it is the leader.
 const STALE_BELIEF_MS_MAX: u64 = 1_500;
 
 impl World {
@@ -41,7 +41,7 @@ impl World {
         );
     }
 
-    /// One step of a member's core, and everything that follows from it.
+    /// Runs one step of a member's core, and handles its effects.
     pub(super) fn step(&mut self, member: usize, event: Event) {
         if self.sabotage == Some(Sabotage::IgnoreOwnStall) {
             let slept_from_ms = self.members[member].stepped_ms + TICK_MS;
@@ -167,7 +167,7 @@ impl World {
             self.log.commit(term);
             self.catch_up(leader);
         } else if self.log.term == term {
-            // It waits for a majority.
+            // The commit is delayed while the proposal waits for a majority.
             self.after(50, SimEvent::Commit { term });
         }
     }
@@ -185,7 +185,7 @@ impl World {
 
     /// Applies everything that is committed, in order.
     pub(super) fn catch_up(&mut self, member: usize) {
-        // Who receives what another leader committed learns by the same message that it leads no more.
+        // A deposed leader that receives a new leader's entries learns from the same message that it has been deposed.
         let deposed = self.log.leader != Some(member) && self.members[member].core.leading();
         let news = self.members[member].core.state().applied < self.log.entries.len() as u64;
         if deposed && news {
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// Another member leads; the one before may not know for a while.
+    /// Makes `leader` the leader. The previous one may not notice for a while.
     pub(super) fn lead(&mut self, leader: usize) {
         if let Some(old) = self.log.leader
             && old != leader
@@ -253,7 +253,7 @@ impl World {
             self.members[old].steps_down_ms = Some(awake_ms + belief_ms);
         }
         if self.members[leader].core.leading() {
-            // It led before and did not hear who came between: the first word of that one deposes it, before what came with it.
+            // This member was leader before and missed the leader in between, so it must step down before catching up.
             self.step(leader, Event::LeadershipLost);
         }
         self.log.elect(leader, &mut self.random);
@@ -264,7 +264,7 @@ impl World {
         self.step(leader, Event::LeadershipGained);
     }
 
-    /// The tablet that serves by the newest record, if that is stable and the tablet accepts clients.
+    /// The primary in the leader's record, if the replica set is stable and that tablet accepts clients.
     pub(super) fn serving_primary(&self) -> Option<usize> {
         let leader = self.log.leader?;
         let record = &self.members[leader]
@@ -278,7 +278,7 @@ impl World {
         open.then_some(host)
     }
 
-    /// Why the cluster is not whole yet; nothing if it is.
+    /// Why the cluster has not fully recovered yet; `None` if it has.
     pub(super) fn unhealed(&self) -> Option<String> {
         let Some(leader) = self.log.leader else {
             return Some("no coordinator leads".to_owned());

@@ -22,7 +22,7 @@ use super::{
 };
 use vt_proto::report::DiskState;
 
-/// Those who acknowledge to a mysqld, as it knows them.
+/// The connected semi-sync ackers, as a mysqld sees them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ackers {
     pub count: u32,
@@ -38,7 +38,7 @@ pub enum Life {
     },
     Starting,
     Up,
-    /// It runs and does nothing until it is woken.
+    /// The process exists, but does nothing until it is resumed.
     Hung {
         since_ms: u64,
     },
@@ -47,13 +47,13 @@ pub enum Life {
 /// The agent's process.
 #[derive(Clone, Debug)]
 pub struct Agent {
-    /// Which start of the agent this is; what an older one began is not its own.
+    /// Counts the agent's starts, so that actions begun by an earlier process are ignored.
     pub life: u64,
     pub memory: Memory,
     pub desired: Option<Desired>,
-    /// What an earlier life kept; gone on with until a coordinator says what is desired.
+    /// The desired state saved before the restart. It is followed until a coordinator sends one.
     pub recalled: Option<Desired>,
-    /// The coordinator it speaks to, and the number of that connection.
+    /// The coordinator that the agent is connected to, and the number of that connection.
     pub uplink: Option<(usize, u64)>,
     pub next_coordinator: usize,
     pub busy: bool,
@@ -66,11 +66,11 @@ pub struct Agent {
 pub struct Host {
     pub index: usize,
     pub tablet: Tablet,
-    /// The account with which it replicates.
+    /// The MySQL account with which this tablet replicates.
     pub account: String,
     pub boot: u64,
     pub persisted: Persisted,
-    /// The desired state that the agent kept.
+    /// The desired state that the agent has saved on disk.
     pub kept_order: Option<Desired>,
     pub fence_marker: Option<Epoch>,
     pub role_marker: bool,
@@ -80,9 +80,9 @@ pub struct Host {
     pub agent: Option<Agent>,
     pub agent_lives: u64,
     pub connections: u64,
-    /// Until when the whole machine stands still.
+    /// The whole host is paused until this time.
     pub paused_until_ms: u64,
-    /// Until when its processors are busy with others.
+    /// The host is starved of CPU until this time.
     pub slow_until_ms: u64,
     /// While true the applier makes no progress.
     pub applier_stalled: bool,
@@ -90,7 +90,7 @@ pub struct Host {
     lock_watch: LockWatch,
     pub suffering: HostFaults,
     pub uuids: u64,
-    /// What a sabotaged agent has claimed for an epoch: it stays with that.
+    /// The position that a sabotaged agent has claimed for an epoch, and keeps reporting.
     claimed: Claimed,
 }
 
@@ -124,17 +124,16 @@ impl Host {
         }
     }
 
-    /// Whether the machine stands still now.
     pub fn is_paused(&self, now_ms: u64) -> bool {
         now_ms < self.paused_until_ms
     }
 
-    /// Whether its processors are busy with others.
+    /// Whether the host is starved of CPU.
     pub fn is_slow(&self, now_ms: u64) -> bool {
         now_ms < self.slow_until_ms
     }
 
-    /// Since when nobody here got a processor; then all get one for a moment.
+    /// For how long a starved host has had no CPU time. Its processes periodically get a short time slice.
     pub fn waits_since_ms(&self, now_ms: u64) -> Option<u64> {
         const WAIT_MS: u64 = 1_700;
         const TURN_MS: u64 = 200;
@@ -142,20 +141,20 @@ impl Host {
         (self.is_slow(now_ms) && since_ms > TURN_MS).then_some(since_ms)
     }
 
-    /// Whether mysqld does its work now.
+    /// Whether mysqld is up and its host is not paused.
     pub fn is_working(&self, now_ms: u64) -> bool {
         self.life == Life::Up && !self.is_paused(now_ms)
     }
 
-    /// Whether the process exists, working or not.
+    /// Whether the mysqld process exists, even if it hangs.
     pub fn has_process(&self) -> bool {
         !matches!(self.life, Life::Down { .. })
     }
 
-    /// The machine gets other disks: nothing of what it was is left but its alias.
+    /// Replaces the host's disks with empty ones. Only the tablet's alias is kept.
     pub fn reinstall(&mut self) {
         let mut mysqld = Mysqld::new(self.fresh_uuid());
-        // What is on its way to the old one does not reach this one.
+        // Data in flight to the old mysqld must not reach the new one.
         mysqld.connections = self.mysqld.connections + 1;
         *self = Self {
             boot: self.boot + 1,
@@ -167,7 +166,7 @@ impl Host {
         };
     }
 
-    /// SIGKILL.
+    /// Kills mysqld, as SIGKILL would.
     pub fn kill_mysqld(&mut self, how: &str) {
         if self.has_process() {
             self.mysqld.die();
@@ -175,7 +174,7 @@ impl Host {
             self.life = Life::Down {
                 how: how.to_owned(),
             };
-            // The shell notices that work under way ended with the server.
+            // The agent notices that its background work has ended with the server.
             if let Some(agent) = &mut self.agent {
                 agent.memory.work = None;
                 agent.memory.confirming = None;
@@ -189,13 +188,13 @@ impl Host {
         uuid(self.index, self.uuids)
     }
 
-    /// A client could write here now.
+    /// Whether a client could write to this host now.
     pub fn accepts_clients(&self, now_ms: u64) -> bool {
         let run = &self.mysqld.run;
         self.is_working(now_ms) && !run.read_only && !run.super_read_only && !run.offline_mode
     }
 
-    /// What the agent sees.
+    /// The state of the host, as its agent observes it.
     fn observe(&self, now_ms: u64, ackers: Ackers) -> Observed {
         let hung_ms = match self.life {
             Life::Hung { since_ms } => Some(now_ms.saturating_sub(since_ms)),
@@ -263,7 +262,7 @@ impl Host {
         }
     }
 
-    /// What the agent does beside its loop about clients that block the applier.
+    /// Kills clients that block the applier, as the real agent does outside its main loop.
     fn end_readers(&mut self, observed: &Observed, now_ms: u64) {
         let (Some(agent), Some(server)) = (&self.agent, &observed.server) else {
             self.lock_watch = LockWatch::default();
@@ -277,7 +276,7 @@ impl Host {
         }
     }
 
-    /// One turn of the agent's loop: what to do next and what to report. Nothing while there is no agent.
+    /// One iteration of the agent's loop: returns the next action and the report. `None` if the agent is not running.
     pub fn think(
         &mut self,
         now_ms: u64,
@@ -327,7 +326,7 @@ impl Host {
     }
 }
 
-/// What is desired, for the trace.
+/// Formats the desired goal for the trace.
 pub(super) fn goal_word(desired: &Desired) -> String {
     let text = format!("{:?}", desired.goal);
     text.chars().take(160).collect()
@@ -341,18 +340,18 @@ pub(super) fn result_word(outcome: &Result<(), String>) -> String {
     }
 }
 
-/// What a host's disk and mysqld suffer from.
+/// The current faults of a host's disk and mysqld.
 #[derive(Clone, Debug)]
 pub struct HostFaults {
     pub disk: DiskState,
-    /// Since when the block that the agent writes hangs.
+    /// Since when the agent's disk probe has been hanging.
     pub block_since_ms: u64,
-    /// Since when the row that the agent writes hangs.
+    /// Since when the agent's write probe has been hanging.
     pub row_since_ms: u64,
     pub saturated: bool,
-    /// The agent's own directory lies on mysqld's disk.
+    /// The agent's own directory is on the same disk as mysqld's data.
     pub shared: bool,
-    /// The fault that all this comes from.
+    /// The injected fault that caused this state.
     pub by: Option<usize>,
     /// Commits that are not in the binary log yet.
     pub hanging: Vec<What>,
@@ -361,7 +360,7 @@ pub struct HostFaults {
 }
 
 impl HostFaults {
-    /// From nothing.
+    /// A state without faults.
     pub fn none(shared: bool) -> Self {
         Self {
             disk: DiskState::Good,
@@ -375,12 +374,12 @@ impl HostFaults {
         }
     }
 
-    /// What is written to the disk hangs.
+    /// Whether the disk is full or stalled, so that writes to it hang.
     pub fn has_bad_disk(&self) -> bool {
         self.disk != DiskState::Good
     }
 
-    /// The process is gone, and what hung in it.
+    /// Discards the hanging commits when mysqld exits.
     pub fn mysqld_ends(&mut self) {
         self.hanging.clear();
         self.head = None;

@@ -22,7 +22,7 @@ use crate::check::acked_writes::STRANGERS;
 use vt_agent_core::Action;
 
 impl World {
-    /// What a sabotaged shell does before an action. Returns what clients are told OK for.
+    /// Applies the sabotage before an action runs. Returns the transactions for which clients get OK as a result.
     pub(super) fn spoil_action(&mut self, host: usize, action: &Action) -> Vec<Transaction> {
         let state = &mut self.hosts[host];
         match (self.sabotage, action) {
@@ -33,7 +33,7 @@ impl World {
                 if let Some(replication) = &mut state.mysqld.replication {
                     replication.sql = ThreadState::Off;
                 }
-                // Nor does it know that anything is at risk.
+                // The sabotaged agent also does not record that received transactions may be lost.
                 state.persisted.replaced = false;
                 Vec::new()
             }
@@ -142,8 +142,8 @@ impl World {
         }
     }
 
-    /// Whoever does that to a primary, to one that becomes it just now, or to one that anybody still receives from, is a client: that was
-    /// the primary, and nothing tells such a row from its last ones.
+    /// Writes directly to a replica. Skips a primary, a switchover's candidate and any tablet that another still
+    /// replicates from: there the row could not be told apart from a client's last writes.
     fn write_on_replica(&mut self, host: usize) {
         let receives = |it: &&Replication| it.io != ThreadState::Off;
         let own = &self.hosts[host].tablet;
@@ -180,8 +180,8 @@ impl World {
         state.paused_until_ms = 0;
     }
 
-    /// One that is or was just primary may be the only one with everything. To lose that for good is more than is promised, unless others
-    /// have it.
+    /// Reinstalls the host. A current or just deposed primary may have the only complete data, and losing that is
+    /// beyond the guarantee, so it is skipped unless others have the data.
     fn reinstall(&mut self, host: usize) {
         let record = self.committed.replica_sets.get(&self.set);
         let is_needed = record.is_some_and(|record| {
@@ -216,7 +216,7 @@ impl World {
         state.core = vt_coordinator_core::Core::new(state.snapshot.clone());
         state.stepped_ms = self.now_ms;
         let life = state.life;
-        // Raft does not let it lead again in the term it led before it died.
+        // Raft does not let a restarted member resume leadership in its old term.
         if self.log.leader == Some(member) {
             self.log.leader = None;
         }
@@ -272,7 +272,7 @@ impl World {
         });
     }
 
-    /// Lets somebody ask for something where a coordinator leads that works.
+    /// Submits an operator's request to the leader, if there is a working one.
     pub(super) fn ask(
         &mut self,
         what: &str,
@@ -331,7 +331,7 @@ impl World {
         }
     }
 
-    /// No more faults: all links, hosts and coordinators are well from now on.
+    /// Ends all faults: every link, host and coordinator is healthy from now on.
     pub(super) fn heal(&mut self) {
         self.note(|| "HEAL".to_owned());
         self.healed_ms = Some(self.now_ms);

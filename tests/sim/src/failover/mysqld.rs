@@ -22,11 +22,11 @@ use vt_proto::{
 pub enum What {
     /// A client's unique value.
     Write(u64),
-    /// The first row of an epoch.
+    /// The row that a primary writes first in its epoch.
     TermRow,
-    /// One more row of an epoch, for a desired state of this generation.
+    /// A further row that the primary writes to confirm the desired state of this generation.
     Confirm(u64),
-    /// One more row of an epoch, for an acker that has connected anew.
+    /// A further row that the primary writes when an acker has reconnected.
     Push,
     CreateSchema(String),
 }
@@ -40,7 +40,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Its GTID as a set.
+    /// The transaction's GTID, as a set.
     pub fn gtid(&self) -> GtidSet {
         let mut set = GtidSet::new();
         set.add(self.source.clone(), self.number, self.number);
@@ -52,24 +52,24 @@ impl Transaction {
 #[derive(Clone, Debug)]
 pub struct Replication {
     pub source: Endpoint,
-    /// The server that the last connection reached.
+    /// The `server_uuid` of the source that the last connection reached.
     pub source_uuid: Option<String>,
     pub io: ThreadState,
     pub sql: ThreadState,
-    /// The IO thread was started with semi-sync on: it acknowledges.
+    /// The IO thread was started with semi-sync enabled, so it sends acknowledgements.
     pub acknowledges: bool,
-    /// Grows with every connection; what was sent over an older one is not received.
+    /// Increases with every connection. Data sent over an older connection is discarded.
     pub connection: u64,
     pub io_error: Option<(u32, String)>,
     pub sql_error: Option<(u32, String)>,
-    /// What the source had executed when it was asked over this connection.
+    /// The source's executed GTID set, as queried over this connection.
     pub source_executed: Option<GtidSet>,
     pub heard_ms: u64,
-    /// When the source was last tried.
+    /// The time of the last attempt to connect to the source.
     pub tried_ms: u64,
-    /// What is on its way over this connection.
+    /// The transactions in flight on this connection.
     pub sent: GtidSet,
-    /// How many transactions were sent over it, and how many of them are read: each in its turn.
+    /// How many transactions were sent and read on this connection; they are read in order.
     pub sent_count: u64,
     pub read_count: u64,
 }
@@ -81,30 +81,30 @@ pub struct Waiter {
     pub acknowledged_by: BTreeSet<usize>,
 }
 
-/// One server, with what survives its death.
+/// One modelled mysqld, including the state that survives a crash.
 #[derive(Clone, Debug)]
 pub struct Mysqld {
     pub uuid: String,
     pub binlog: Vec<Transaction>,
     pub logged: GtidSet,
-    /// Committed in the engine.
+    /// The transactions committed in the storage engine.
     pub executed: GtidSet,
     pub relay: Vec<Transaction>,
-    /// In a relay log or executed.
+    /// The transactions that are in the relay log or executed.
     pub received: GtidSet,
-    /// How much of the relay log is on disk for good.
+    /// How many transactions of the relay log are synced to disk.
     pub relay_synced: usize,
     pub schemas: BTreeSet<String>,
-    /// Its data differ from what the next transaction to apply expects.
+    /// The data has diverged, so applying the next transaction fails.
     pub broken: bool,
-    /// Which tablets have an account here, and whether it is locked.
+    /// The tablets' replication accounts on this server, and whether each is locked.
     pub accounts: BTreeMap<String, bool>,
     pub replication: Option<Replication>,
     pub run: Run,
     pub connections: u64,
 }
 
-/// What dies with the process.
+/// The in-memory state, which is lost when mysqld exits.
 #[derive(Clone, Debug)]
 pub struct Run {
     pub read_only: bool,
@@ -114,7 +114,7 @@ pub struct Run {
     pub acks: u32,
     pub replica_semi_sync: bool,
     pub waiters: Vec<Waiter>,
-    /// Connections of replicas that were made so far, and the newest acker's among them by replica.
+    /// Counts replica connections. `ackers` maps each acknowledging replica to the number of its newest connection.
     pub connections: u64,
     pub ackers: BTreeMap<usize, u64>,
     /// A client's open transaction holds a lock that the next transaction of the relay log needs.
@@ -122,7 +122,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// A replica's IO thread has come, acknowledging or not.
+    /// Records that a replica's IO thread has connected, with or without semi-sync.
     pub fn connected(&mut self, replica: usize, acknowledges: bool) {
         self.connections += 1;
         self.ackers.remove(&replica);
@@ -131,7 +131,7 @@ impl Run {
         }
     }
 
-    /// As a server starts: closed, no replication, no semi-sync.
+    /// The state after a start: read-only, without replication or semi-sync.
     fn fresh() -> Self {
         Self {
             read_only: true,
@@ -148,7 +148,7 @@ impl Run {
     }
 }
 
-/// A server uuid that no other server of the world has.
+/// A `server_uuid` that is unique within the simulation.
 pub fn uuid(host: usize, generation: u64) -> String {
     format!("{host:08x}-0000-0000-0000-{generation:012x}")
 }
@@ -177,12 +177,12 @@ impl Mysqld {
         GtidSource::new(&self.uuid, "").expect("a simulated uuid is one")
     }
 
-    /// Whether a client of this server wrote it.
+    /// Whether the transaction originated on this server.
     pub fn is_own(&self, transaction: &Transaction) -> bool {
         transaction.source == self.own_source()
     }
 
-    /// The process is gone; what waited is in the binary log and nowhere else.
+    /// Ends the process. Commits that waited for acknowledgements remain in the binary log, but are not in the engine.
     pub fn die(&mut self) {
         self.run = Run::fresh();
         if let Some(replication) = &mut self.replication {
@@ -195,7 +195,7 @@ impl Mysqld {
         self.new_connection();
     }
 
-    /// The power is gone: what was not synced of the relay log is lost, from `keep` unsynced transactions on.
+    /// Simulates a power loss: of the unsynced relay log, only the first `keep` transactions survive.
     pub fn lose_power(&mut self, keep: usize) {
         self.die();
         let kept = (self.relay_synced + keep).min(self.relay.len());
@@ -238,7 +238,7 @@ impl Mysqld {
         }
     }
 
-    /// An own transaction; returned when it is committed at once because nothing waits for acknowledgements.
+    /// Writes a local transaction. Returns it if it commits at once because semi-sync is off.
     pub fn write(&mut self, what: What) -> Option<Transaction> {
         let source = self.own_source();
         let number = 1 + self.logged.of_server(&self.uuid).count();
@@ -251,7 +251,7 @@ impl Mysqld {
         self.commit_or_wait(transaction)
     }
 
-    /// What is in the binary log is committed once it is acknowledged; returned where nobody needs to acknowledge it.
+    /// Queues a logged transaction to wait for acknowledgements. With semi-sync off, commits and returns it.
     fn commit_or_wait(&mut self, transaction: Transaction) -> Option<Transaction> {
         if !self.run.source_semi_sync {
             self.commit(&transaction);
@@ -264,7 +264,7 @@ impl Mysqld {
         None
     }
 
-    /// `replica` has everything up to this transaction. Returns what is now acknowledged enough, in order.
+    /// Records that `replica` has everything up to this transaction. Returns, in order, those now having enough acks.
     pub fn acknowledge(
         &mut self,
         replica: usize,
@@ -338,7 +338,7 @@ impl Mysqld {
         applying && self.run.waiters.is_empty() && !self.relay.is_empty()
     }
 
-    /// The locks that somebody waits for, as the agent reads them.
+    /// The locks that a session is waiting for, as the agent reads them.
     pub fn contended_locks(&self) -> Vec<Lock> {
         let lock = |mode: &str, is_client: bool| Lock {
             object: "table t".to_owned(),
@@ -379,7 +379,7 @@ impl Mysqld {
         }
     }
 
-    /// Invalidates what is under way over the channel.
+    /// Starts a new connection to the source, which discards the data in flight on the old one.
     pub fn new_connection(&mut self) {
         self.connections += 1;
         if let Some(replication) = &mut self.replication {
@@ -391,7 +391,7 @@ impl Mysqld {
         }
     }
 
-    /// A change of everything: it wants both threads stopped, and throws away what is received and not applied.
+    /// Reconfigures the whole channel. This requires both threads to be stopped, and discards the unapplied relay log.
     pub fn configure(&mut self, source: Endpoint, now_ms: u64) -> Result<(), String> {
         let is_off = |it: &Replication| it.io == ThreadState::Off && it.sql == ThreadState::Off;
         if !self.replication.as_ref().is_none_or(is_off) {
@@ -424,7 +424,7 @@ impl Mysqld {
         let loses_relay_log = {
             let acknowledges = self.run.replica_semi_sync;
             let Some(replication) = &mut self.replication else {
-                // STOP REPLICA without a channel is fine; nothing else is.
+                // Without a channel, STOP REPLICA succeeds and every other statement fails.
                 return match action {
                     Action::StopIoThread => Ok(()),
                     _ => Err("there is no channel".to_owned()),
@@ -452,7 +452,7 @@ impl Mysqld {
                     if replication.io != ThreadState::Off {
                         return Err("the IO thread runs".to_owned());
                     }
-                    // The name of the server is that of host and port: only where these change it is forgotten.
+                    // The source's uuid is forgotten only if its host or port changes.
                     if replication.source != *source {
                         replication.source = source.clone();
                         replication.source_uuid = None;
@@ -476,20 +476,20 @@ impl Mysqld {
         self.received = self.executed.clone();
     }
 
-    /// RESET REPLICA ALL: what is not applied is forgotten.
+    /// RESET REPLICA ALL: removes the channel and discards the unapplied relay log.
     pub fn forget_channel(&mut self) {
         self.replication = None;
         self.lose_relay_log();
     }
 
-    /// Source-side semi-sync with so many acknowledgements, also for what waits already. Returns what has enough now, in order.
+    /// Enables source semi-sync with `acks` acknowledgements, also for waiting commits. Returns those freed, in order.
     pub fn wait_for(&mut self, acks: u32) -> Vec<Transaction> {
         self.run.source_semi_sync = true;
         self.run.acks = acks;
         self.release()
     }
 
-    /// Source-side semi-sync is switched off: what waits is committed and answered with OK although nobody acknowledged it.
+    /// Disables source semi-sync: waiting commits complete and return OK, although no replica acknowledged them.
     pub fn release_without_acknowledgement(&mut self) -> Vec<Transaction> {
         self.run.source_semi_sync = false;
         let waiters = std::mem::take(&mut self.run.waiters);
@@ -500,7 +500,7 @@ impl Mysqld {
         released
     }
 
-    /// Offline: cuts what this server wrote beyond `kept` and never committed; the server gets a new uuid.
+    /// While mysqld is down, truncates its own uncommitted transactions beyond `kept`, and gives it a new uuid.
     pub fn cut_tail(&mut self, kept: &GtidSet, _epoch: Epoch, uuid: String) {
         let tail = self.logged.of_server(&self.uuid).subtract(kept);
         let executed = self.executed.clone();
@@ -522,7 +522,7 @@ impl Mysqld {
         self.uuid = uuid;
     }
 
-    /// Becomes a copy of what the donor has committed, and another server.
+    /// Replaces the data by what the donor has committed, and takes a new `server_uuid`.
     pub fn clone_from_donor(&mut self, donor: &Mysqld, uuid: String) {
         self.uuid = uuid;
         self.executed = donor.executed.clone();
@@ -535,7 +535,7 @@ impl Mysqld {
             .collect();
         self.logged = self.executed.clone();
         self.schemas = donor.schemas.clone();
-        // What the donor logs fits its own data.
+        // The donor's data is consistent with its binary log, so the applier works again.
         self.broken = false;
         self.accounts = donor.accounts.clone();
         self.relay.clear();
@@ -561,7 +561,7 @@ impl Mysqld {
         })
     }
 
-    /// How often each client value stands in the engine.
+    /// How many times each client value is committed in the engine.
     pub fn values(&self) -> BTreeMap<u64, u32> {
         let mut values = BTreeMap::new();
         for transaction in &self.binlog {

@@ -7,15 +7,15 @@ use crate::random::Random;
 /// A host on the network: first the coordinators, then the tablets' hosts.
 pub type Node = usize;
 
-/// How bad the weather is, drawn once per seed.
+/// The rates of network faults, chosen once per seed.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkQuality {
     pub delay_ms_max: u64,
-    /// Messages that take very long.
+    /// The percentage of messages that are delayed for very long.
     pub slow_percent: u64,
     pub lost_percent: u64,
     pub doubled_percent: u64,
-    /// Messages that may overtake earlier ones of their stream.
+    /// The percentage of messages that may overtake earlier ones of their stream.
     pub reordered_percent: u64,
 }
 
@@ -24,17 +24,17 @@ pub struct LinkQuality {
 pub struct Network {
     random: Random,
     pub weather: LinkQuality,
-    /// Until when large transactions are long on their way.
+    /// Large transactions are delayed until this time.
     pub slow_until_ms: u64,
     cuts: BTreeMap<(Node, Node), u32>,
-    /// When the last message of a directed stream arrives: the next is not earlier.
+    /// The arrival time of each directed stream's last message. The next one does not arrive earlier.
     last_arrival: BTreeMap<(Node, Node), u64>,
-    /// The same for bytes between servers.
+    /// Like `last_arrival`, for the connections between MySQL servers.
     last_connection_arrival: BTreeMap<(Node, Node), u64>,
 }
 
 impl Network {
-    /// All links whole.
+    /// A network with no link cut.
     pub fn new(mut random: Random) -> Self {
         let wild = random.chance(50);
         let percent = |random: &mut Random, max: u64| {
@@ -66,17 +66,17 @@ impl Network {
         from == to || !self.cuts.contains_key(&(from, to))
     }
 
-    /// Whether they pass in both directions.
+    /// Whether messages pass in both directions.
     pub fn connected(&self, one: Node, other: Node) -> bool {
         self.passes(one, other) && self.passes(other, one)
     }
 
-    /// Cuts one direction; cuts add up.
+    /// Cuts one direction of a link. Cuts are counted, and each needs its own `mend`.
     pub fn cut(&mut self, from: Node, to: Node) {
         *self.cuts.entry((from, to)).or_default() += 1;
     }
 
-    /// Takes one cut back.
+    /// Undoes one `cut`.
     pub fn mend(&mut self, from: Node, to: Node) {
         if let Some(count) = self.cuts.get_mut(&(from, to)) {
             *count -= 1;
@@ -86,7 +86,7 @@ impl Network {
         }
     }
 
-    /// Everything whole, and good weather from now on.
+    /// Restores all links, and ends loss, duplication, reordering and long delays.
     pub fn heal(&mut self) {
         self.cuts.clear();
         self.weather = LinkQuality {
@@ -105,19 +105,19 @@ impl Network {
         self.random.between(1, self.weather.delay_ms_max)
     }
 
-    /// When a datagram-like message sent now arrives; nothing if the link is cut now or it is lost.
+    /// The arrival time of a datagram sent now. `None` if the link is cut or the message is lost.
     pub fn arrival(&mut self, now_ms: u64, from: Node, to: Node) -> Option<u64> {
         let lost = self.random.chance(self.weather.lost_percent);
         let delay_ms = self.delay_ms();
         (self.passes(from, to) && !lost).then_some(now_ms + delay_ms)
     }
 
-    /// When bytes of one connection arrive, in order and once; nothing if the connection breaks.
+    /// The arrival time of data on a connection, which delivers in order and once. `None` if the connection breaks.
     pub fn connection_arrival(&mut self, now_ms: u64, from: Node, to: Node) -> Option<u64> {
         if !self.passes(from, to) {
             return None;
         }
-        // What is lost is sent again a little later.
+        // A lost packet is retransmitted after a short delay.
         let again_ms = if self.random.chance(self.weather.lost_percent) {
             300
         } else {
@@ -129,7 +129,7 @@ impl Network {
         Some(*last)
     }
 
-    /// When a message of a stream arrives, behind those before it; sometimes twice, sometimes before them.
+    /// The arrival times of a stream's message: normally after earlier ones, but sometimes reordered or duplicated.
     pub fn stream_arrivals(&mut self, now_ms: u64, from: Node, to: Node) -> Vec<u64> {
         let Some(at_ms) = self.arrival(now_ms, from, to) else {
             return Vec::new();

@@ -3,21 +3,21 @@
 use super::{Focus, Sabotage};
 use crate::stories::RunOptions;
 
-/// What to run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
     pub focus: Focus,
     pub telling: RunOptions,
-    /// There is one more tablet, which is never promoted and acknowledges nothing; after a while it is away.
+    /// Adds an rdonly tablet, which is never promoted and never acknowledges. It goes away after a while.
     pub read_only: bool,
     /// There is a second replica set, and a sharded keyspace on both.
     pub sharded: bool,
 }
 
 impl Plan {
-    /// The story of a seed.
+    /// The default plan for a seed.
     pub fn of(seed: u64) -> Self {
         Self {
             seed,
@@ -30,12 +30,12 @@ impl Plan {
     }
 }
 
-/// What was counted in a story.
+/// The counters of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     pub acknowledged: usize,
     pub epochs: u64,
-    /// How often a primary's disk was bad and writes were looked for elsewhere.
+    /// How often the run checked that writes moved to another tablet after a primary's disk failed.
     pub moved: usize,
     /// How often an acker was taken out of the record because the primary had locked it out.
     pub locked_out: usize,

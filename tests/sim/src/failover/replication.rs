@@ -18,19 +18,19 @@ use super::{
 };
 use crate::check::Violation;
 
-/// Between two looks of an IO thread at its source.
+/// The interval at which an IO thread polls its source.
 const IO_STEP_MS: u64 = 10;
-/// Without a word from its source for so long, an IO thread starts to reconnect (replica_net_timeout).
+/// An IO thread reconnects after receiving nothing from its source for this long (replica_net_timeout).
 const NET_TIMEOUT_MS: u64 = 4_000;
 /// Between two attempts to connect (SOURCE_CONNECT_RETRY).
 const CONNECT_RETRY_MS: u64 = 1_000;
-/// Transactions that one look fetches.
+/// The most transactions that one poll fetches.
 const BATCH: usize = 20;
-/// A client waits for its OK before it writes again, and these are all that there are.
+/// The number of client sessions. Each waits for its OK before it writes again.
 const SESSIONS_MAX: usize = 32;
-/// The source does not have what the replica has.
+/// MySQL's error for a replica that has transactions that its source lacks.
 const AHEAD_ERROR: u32 = 1236;
-/// The source knows no such account, or it is locked.
+/// MySQL's "access denied" error, for an account that the source does not have.
 const DENIED_ERROR: u32 = 1045;
 const LOCKED_ERROR: u32 = 3118;
 
@@ -110,7 +110,7 @@ impl World {
         });
     }
 
-    /// Why the source does not let a replica in.
+    /// The error with which the source refuses the replica's login, if any.
     fn refusal(&self, host: usize, source: usize) -> Option<(u32, String)> {
         let account = &self.hosts[host].account;
         match self.hosts[source].mysqld.accounts.get(account) {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Source-side semi-sync with so many acknowledgements, or none; what waits may go on.
+    /// Sets how many acknowledgements source semi-sync needs (`None`: off), which may release waiting commits.
     pub(super) fn switch_semi_sync(
         &mut self,
         host: usize,
@@ -165,8 +165,8 @@ impl World {
         Ok(())
     }
 
-    /// Drops the accounts of tablets that were deleted. The real shell drops whoever is not named; here those who are locked out must be kept
-    /// away by that alone.
+    /// Drops the accounts of deleted tablets. The real agent drops every account not in `open`; the model keeps those
+    /// of locked-out tablets, so that the lock alone must keep them out.
     pub(super) fn drop_accounts(&mut self, source: usize, open: &[String]) -> Result<(), String> {
         if self.sabotage == Some(Sabotage::KeepAccounts) {
             return Ok(());
@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    /// What a large transaction takes longer on a slow link. Its pieces are heard meanwhile.
+    /// The extra delay of a large transaction on a slow link. Its packets keep the connection alive meanwhile.
     fn delay_ms(&mut self) -> u64 {
         match self.now_ms < self.network.slow_until_ms {
             true => self.client_random.between(500, 4_000),
@@ -254,7 +254,7 @@ impl World {
         };
         let in_turn = current.read_count == order;
         if !in_turn || !host_state.is_working(self.now_ms) || host_state.suffering.has_bad_disk() {
-            // It lies in the kernel's buffer until somebody reads.
+            // The data stays in the socket buffer until the replica reads it.
             self.after(
                 20,
                 SimEvent::Relay {
@@ -306,8 +306,8 @@ impl World {
         replication.map(|replication| replication.connection)
     }
 
-    /// The acknowledgement of everything up to a transaction. It is for what arrives over this connection only: nobody says again
-    /// what was received before, and one whose connection has broken meanwhile is late or lost.
+    /// Delivers the acknowledgement of everything up to a transaction. It covers only what arrived on this connection:
+    /// earlier ones are never resent, and one whose connection has broken is late or lost.
     pub(super) fn ack_arrives(
         &mut self,
         source: usize,
@@ -365,7 +365,7 @@ impl World {
         }
     }
 
-    /// A client writes: where a router sends it, or, being rude, anywhere.
+    /// Simulates a client's write, to the primary that a router chooses or, bypassing routers, to any tablet.
     pub(super) fn client(&mut self) {
         let wait_ms = self.client_random.between(5, 60);
         self.after(wait_ms, SimEvent::Client);
@@ -416,16 +416,15 @@ impl World {
             .collect()
     }
 
-    /// Brings the committed state to the end of the log.
+    /// Applies all remaining log entries to `committed`.
     fn read_log(&mut self) {
         while let Some((index, command)) = self.log.after(self.committed.applied) {
-            // What is refused is a matter of who asked.
+            // A refused command concerns only the caller that proposed it.
             let _ = apply(&mut self.committed, index, &command);
         }
     }
 
-    /// The record is never stronger than the truth: whoever acknowledges to the primary, or would once it is connected again, is
-    /// one of its ackers.
+    /// Checks that the record lists as an acker each replica that acknowledges to the primary, or would on reconnect.
     pub(super) fn recorded_acknowledge(&mut self) -> Result<(), Violation> {
         self.read_log();
         let Some(set) = self.committed.replica_sets.get(&self.set) else {

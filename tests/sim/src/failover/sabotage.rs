@@ -10,33 +10,33 @@ use vt_proto::{
 /// Ways to break the agents, or the coordinators, on purpose; checkers must notice each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sabotage {
-    /// Where the IO thread only looks disconnected, claims a revocation with what is there now, and stops nothing.
+    /// If the IO thread only looks disconnected, the agent reports a revocation at its position without stopping it.
     SkipRevokeWait,
-    /// Tells what is applied where it should tell what was received.
+    /// The agent reports the executed GTID set in place of the received one.
     ExecutedForReceived,
-    /// Opens while the relay log is not applied, and says that it is.
+    /// The agent opens the primary before the relay log is applied, and reports it as applied.
     OpenBeforeDrain,
-    /// Switches semi-sync on while the relay log is not applied.
+    /// The agent enables semi-sync before the relay log is applied.
     SemiSyncBeforeDrain,
-    /// Shuts mysqld down where it should kill it: what waits for acknowledgements is answered with OK.
+    /// The agent shuts mysqld down instead of killing it, so commits that wait for acknowledgements return OK.
     CleanShutdown,
-    /// Follows desired states of any age.
+    /// The agent follows outdated desired states.
     IgnoreEpoch,
-    /// Coordinators take what they slept through for silence of everybody else.
+    /// Coordinators mistake their own pause for silence of all the agents.
     IgnoreOwnStall,
-    /// Moves a replica to another source with both threads stopped, whatever its relay log holds.
+    /// The agent changes a replica's source with both threads stopped, even if the relay log is not applied.
     MoveUndrained,
-    /// Says that it has stopped to acknowledge, and does not stop.
+    /// The agent reports that its replica has stopped acknowledging, although it has not.
     SilentTooEarly,
-    /// Takes the first heartbeat of a connection for a sign that nothing is missing.
+    /// The agent takes a connection's first heartbeat as proof that no transaction is missing.
     TrustHeartbeats,
-    /// Locks out whom it is told to, and leaves them the connections that they have.
+    /// The agent locks replicas' accounts, but does not kill their existing connections.
     LockWithoutKill,
-    /// Ends the connections of whom it is to lock out, and lets them come again.
+    /// The agent kills replicas' connections, but does not lock their accounts, so they can reconnect.
     KillWithoutLock,
-    /// Leaves the accounts of tablets that were deleted.
+    /// The agent does not drop the accounts of deleted tablets.
     KeepAccounts,
-    /// Never ends a client whose lock blocks the applier.
+    /// The agent never kills a client whose lock blocks the applier.
     SpareReaders,
     /// Coordinators publish the sharded keyspace without one of its shards.
     OmitShard,
@@ -49,16 +49,16 @@ pub enum Sabotage {
 /// What a sabotaged agent has claimed for an epoch.
 pub(super) type Claimed = Option<(Epoch, Option<GtidPosition>)>;
 
-/// One turn of an agent that is sabotaged.
+/// The inputs of one loop iteration of a sabotaged agent.
 pub(super) struct Turn<'a> {
     pub observed: &'a Observed,
     pub desired: Option<&'a Desired>,
-    /// What is promised.
+    /// The generation that the agent has stored on disk.
     pub generation: Generation,
 }
 
 impl Turn<'_> {
-    /// Changes what the agent says and does.
+    /// Alters the agent's report and action according to the sabotage.
     pub(super) fn spoil(
         &self,
         sabotage: Sabotage,

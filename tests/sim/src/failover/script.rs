@@ -18,49 +18,49 @@ use super::{
     world::{FIRST_PORT, SimEvent, World, node, tablet},
 };
 
-/// Longer than anything in the model takes that is under way: a silent source is noticed after 4 s and asked again each second.
+/// Long enough for any step to finish in the model, which notices a silent source after 4 s and retries each second.
 const SETTLE_MS: u64 = 7_000;
 
-/// Fatal to the source's mind, a wrong account, a locked one.
+/// The errors with which a source refuses a replica: fatal binlog error, access denied, account locked.
 const REFUSALS: [u32; 3] = [1236, 1045, 3118];
-/// The writes before these make the table.
+/// The number of the first write that inserts a row. The earlier writes create the table.
 pub const FIRST_ROW: usize = 2;
 
-/// One step; servers are numbers from 0 on.
+/// One step of a script. Servers are numbered from 0.
 #[derive(Clone, Debug)]
 pub enum ScriptStep {
-    /// What the agent's shell does.
+    /// Executes an agent's action on the server.
     Do(usize, Action),
     StopApplier(usize),
-    /// A transaction of a client of its own.
+    /// One transaction, written by a new client.
     Write(usize),
-    /// The same, and the connection of this replica ends in the middle of it; no other comes about.
+    /// Like `Write`, but the given replica's connection is cut in mid-transaction and stays down.
     WriteHalf(usize, usize),
-    /// A replica reaches its source again.
+    /// Restores the connection between a source and its replica.
     Mend(usize, usize),
     /// SIGKILL.
     Kill(usize),
-    /// Of a host, with the relay log on disk as far as it is applied and a few bytes more.
+    /// The host loses power. Only the applied part of the relay log, plus a few bytes, is on disk.
     LosePower(usize),
-    /// While it is down: its own transactions go that another has not.
+    /// While the first server is down, truncates its own transactions that the second has not received.
     CutTail(usize, usize),
     Start(usize),
-    /// SIGSTOP and SIGCONT.
+    /// Pauses mysqld with SIGSTOP; `Thaw` resumes it with SIGCONT.
     Freeze(usize),
     Thaw(usize),
 }
 
-/// How a write ended, so far.
+/// The outcome of a write so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Waits,
     Ok,
     Refused,
-    /// The server is gone, and nobody knows.
+    /// The server died, so the outcome is unknown.
     Lost,
 }
 
-/// What is seen of one server.
+/// The observed state of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerState {
     Down,
@@ -68,7 +68,7 @@ pub enum ServerState {
     Up(Box<ServerStatus>),
 }
 
-/// What a server says of itself.
+/// The state that a running server reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerStatus {
     pub read_only: bool,
@@ -82,7 +82,7 @@ pub struct ServerStatus {
     pub waits: bool,
     /// `Rpl_semi_sync_source_clients`.
     pub clients: usize,
-    /// A connection is seen over which acknowledgements come.
+    /// The server has a connection from a replica that sends acknowledgements.
     pub has_acker: bool,
     pub executed: String,
     pub received: String,
@@ -91,22 +91,22 @@ pub struct ServerStatus {
     pub link: Option<Link>,
 }
 
-/// What a replica says of its channel.
+/// The status of a replica's replication channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
     pub source_port: u16,
     pub own_account: bool,
-    /// The server that was reached.
+    /// The name of the source that the channel last connected to.
     pub reached: Option<String>,
     pub io: ThreadState,
     pub sql: ThreadState,
-    /// The source does not want it, by the error's number; that nobody answers is no refusal.
+    /// The error code with which the source refused the replica. An unreachable source is not a refusal.
     pub refused: Option<u32>,
     pub sql_error: Option<u32>,
 }
 
 impl ServerStatus {
-    /// Of a server's own words; `named` replaces server uuids by names.
+    /// Builds this from a server's observed state; `named` replaces server uuids by names.
     pub fn of(
         server: &Server,
         clients: usize,
@@ -132,7 +132,7 @@ impl ServerStatus {
     }
 }
 
-/// By the names: the uuids of real servers are in no order.
+/// Sorts a GTID set by server name, because the uuids of real servers are random.
 fn ordered(set: &str) -> String {
     let mut sources: Vec<&str> = set.split(',').map(str::trim).collect();
     sources.sort_unstable();
@@ -154,7 +154,7 @@ impl Link {
     }
 }
 
-/// Everything that is seen after a step: whether the step was refused, each server, each write.
+/// The state observed after a step: whether the step was refused, each server, and each write's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     pub refused: bool,
@@ -162,14 +162,14 @@ pub struct Observation {
     pub answers: Vec<Answer>,
 }
 
-/// Modelled servers that run, closed and without replication.
+/// Modelled servers, which start out running, read-only and without replication.
 pub struct Models {
     world: World,
     answers: Vec<(usize, Answer)>,
 }
 
 impl Models {
-    /// So many.
+    /// Creates `count` servers.
     pub fn new(count: usize) -> Self {
         let mut world = World::bare(&Plan::of(1));
         let set: ReplicaSetName = "rs-1".parse().expect("a name");
@@ -193,7 +193,7 @@ impl Models {
         }
     }
 
-    /// Takes a step, lets it have its effects, and looks.
+    /// Executes a step, waits for its effects, and returns the observed state.
     pub fn step(&mut self, step: &ScriptStep) -> Observation {
         let refused = self.take(step).is_err();
         self.world.run_until(self.world.now_ms + SETTLE_MS);
@@ -276,7 +276,7 @@ impl Models {
         }
     }
 
-    /// By an account that `read_only` does not bind.
+    /// Writes a value with an account that is exempt from `read_only`.
     fn write(&mut self, host: usize) {
         let value = self.answers.len() as u64;
         let mysqld = &mut self.world.hosts[host].mysqld;
@@ -337,7 +337,7 @@ pub fn account(server: usize) -> String {
     replication_user(&tablet.alias, &tablet.mysql)
 }
 
-/// What a server is called in sets, with its uuid of this number.
+/// The name that stands for a server's `generation`-th uuid in GTID sets, such as `A1`.
 pub fn name(server: usize, generation: u64) -> String {
     format!("{}{generation}", ["A", "B", "C", "D"][server])
 }

@@ -21,7 +21,7 @@ use crate::check::routing::Routing;
 pub(super) const KEYSPACE: &str = "sharded";
 const SECOND_SET_TABLETS: usize = 2;
 const SHARDS: u32 = 4;
-/// Between two requests for the keyspace; a multiple of the time between two looks at the world.
+/// The interval between requests to create the keyspace. It must be a multiple of the interval of the checks.
 const REQUEST_PERIOD_MS: u64 = 500;
 
 fn second_set() -> ReplicaSetName {
@@ -29,7 +29,7 @@ fn second_set() -> ReplicaSetName {
 }
 
 impl World {
-    /// Its hosts come after those that the faults were drawn for.
+    /// Adds the second replica set. Its hosts are numbered after those that faults can hit.
     pub(super) fn add_second_set(&mut self) {
         let (first, second) = (self.set.clone(), second_set());
         for _ in 0..SECOND_SET_TABLETS {
@@ -47,7 +47,8 @@ impl World {
         hosts.filter(|it| it.tablet.replica_set == self.set).count()
     }
 
-    /// Asks until the keyspace exists: a request is refused before both sets are known, and may be lost with its leader.
+    /// Requests the keyspace until it exists: a request is refused until both sets are known, and may be lost with a
+    /// leader.
     pub(super) fn ask_sharded_keyspace(&mut self) {
         if self.routing.is_none() || !self.now_ms.is_multiple_of(REQUEST_PERIOD_MS) {
             return;
@@ -62,7 +63,7 @@ impl World {
         });
     }
 
-    /// Shows a published snapshot to the checker.
+    /// Passes a published snapshot to the routing checker.
     pub(super) fn check_routing(&mut self, snapshot: &RoutingSnapshot) {
         let Some(routing) = &mut self.routing else {
             return;
@@ -119,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_leaves_shards_and_the_other_set_alone() {
+    fn a_failover_changes_neither_shard_placement_nor_the_route_of_another_replica_set() {
         SEEDS.hold(1, sharded);
         let has_failover = (1..=20).any(|seed| tell(&sharded(seed)).seen.epochs > 1);
         assert!(has_failover, "no primary changed");
     }
 
     #[test]
-    fn wrong_routing_is_noticed() {
+    fn the_checker_detects_sabotaged_routing_snapshots() {
         for (sabotage, words) in [
             (Sabotage::OmitShard, "do not cover the key range"),
             (Sabotage::MisplaceShard, "on the wrong replica set"),

@@ -42,14 +42,14 @@ use crate::{
     stories::RunResult,
 };
 
-/// Lines of trace that are kept: the end of a story tells most.
+/// Only this many of the last trace lines are kept, because the end of a run is the most informative.
 const TRACE_LINES_MAX: usize = 400;
 /// The first port of mysqld; the host's index is added.
 pub const FIRST_PORT: u16 = 3300;
 
 const READ_ONLY_LEAVES_MS: u64 = 5_000;
 
-/// Something that happens at a time.
+/// An event in the simulation's queue.
 #[derive(Clone, Debug)]
 pub(super) enum SimEvent {
     AgentTurn {
@@ -80,7 +80,7 @@ pub(super) enum SimEvent {
         host: usize,
         source: usize,
         connection: u64,
-        /// Its number among those of the connection.
+        /// The sequence number of this transaction on its connection.
         order: u64,
         transaction: Transaction,
     },
@@ -140,7 +140,7 @@ pub(super) enum SimEvent {
     Look,
 }
 
-/// Everything there is.
+/// The whole state of the simulation.
 pub(super) struct World {
     pub(super) now_ms: u64,
     queue: BTreeMap<(u64, u64), SimEvent>,
@@ -154,7 +154,7 @@ pub(super) struct World {
     /// By member and host: the number of the stream that is open.
     pub(super) streams: BTreeMap<(usize, usize), u64>,
     pub(super) log: Log,
-    /// What the whole log leads to.
+    /// The state after applying all committed log entries.
     pub(super) committed: State,
     pub(super) set: ReplicaSetName,
     pub(super) faults: Vec<Fault>,
@@ -164,9 +164,9 @@ pub(super) struct World {
     pub(super) next_value: u64,
     pub(super) healed_ms: Option<u64>,
     pub(super) acknowledged_since_heal: bool,
-    /// By host: when it acknowledged a client's write last.
+    /// The time at which each host last acknowledged a client's write.
     pub(super) acknowledged_ms: BTreeMap<usize, u64>,
-    /// How often writes had to go on elsewhere because of a disk.
+    /// How often writes had to move to another tablet because of a disk fault.
     pub(super) moved: usize,
     pub(super) one_primary: OnePrimary,
     pub(super) acked_writes: AckedWrites,
@@ -174,7 +174,7 @@ pub(super) struct World {
     pub(super) deposed: Deposed,
     pub(super) epochs: Epochs,
     pub(super) same_state: SameState,
-    /// Only in a world with a sharded keyspace.
+    /// The routing checker; present only in a run with a sharded keyspace.
     pub(super) routing: Option<Routing>,
     pub(super) violation: Option<Violation>,
     pub(super) done_ms: Option<u64>,
@@ -182,7 +182,7 @@ pub(super) struct World {
     pub(super) trace: VecDeque<String>,
 }
 
-/// Runs one story to its end.
+/// Executes one run to its end.
 pub(super) fn run(plan: &Plan) -> RunResult<Seen> {
     let mut world = World::bare(plan);
     if plan.sharded {
@@ -197,7 +197,7 @@ pub(super) fn run(plan: &Plan) -> RunResult<Seen> {
     world.outcome()
 }
 
-/// The last one is read-only where the plan says so.
+/// Creates the hosts. The last one is an rdonly tablet if the plan asks for one.
 fn hosts(plan: &Plan, count: usize, set: &ReplicaSetName) -> Vec<Host> {
     let mut hosts: Vec<Host> = (0..count)
         .map(|index| Host::new(index, tablet(index, set)))
@@ -209,7 +209,7 @@ fn hosts(plan: &Plan, count: usize, set: &ReplicaSetName) -> Vec<Host> {
 }
 
 impl World {
-    /// One in which nothing happens yet.
+    /// A simulation with no events scheduled yet.
     pub(super) fn bare(plan: &Plan) -> Self {
         let mut random = Random::new(plan.seed);
         let set: ReplicaSetName = "rs-1".parse().expect("a name");
@@ -270,7 +270,7 @@ impl World {
             tracing: plan.telling.aloud,
             trace: VecDeque::new(),
         };
-        // Drawn last, so that older stories stay as they were.
+        // Generated last, so that existing seeds keep their other faults.
         let disks = disk::schedule(&mut random.fork("disks"), plan.focus, count, FAULTS_END_MS);
         world.faults.extend(disks);
         if plan.read_only {
@@ -283,7 +283,7 @@ impl World {
         world
     }
 
-    /// The next thing that happens, if there is one.
+    /// Processes the next event. Returns false if there is none.
     fn go_on(&mut self) -> bool {
         let Some(((at_ms, _), happening)) = self.queue.pop_first() else {
             return false;
@@ -294,7 +294,7 @@ impl World {
         true
     }
 
-    /// Everything that happens until then.
+    /// Processes all events up to `until_ms`.
     pub(super) fn run_until(&mut self, until_ms: u64) {
         let is_due = |world: &Self| {
             let next = world.queue.first_key_value();
@@ -337,19 +337,19 @@ impl World {
         self.note(|| shape);
     }
 
-    /// Lets something happen later.
+    /// Schedules an event at `at_ms`.
     pub(super) fn at(&mut self, at_ms: u64, happening: SimEvent) {
         self.sequence += 1;
         let at_ms = at_ms.max(self.now_ms);
         self.queue.insert((at_ms, self.sequence), happening);
     }
 
-    /// Lets something happen after a while.
+    /// Schedules an event `wait_ms` from now.
     pub(super) fn after(&mut self, wait_ms: u64, happening: SimEvent) {
         self.at(self.now_ms + wait_ms, happening);
     }
 
-    /// A line of the trace; made only when somebody reads it.
+    /// Adds a line to the trace. The line is formatted only if tracing is on.
     pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
         if self.tracing {
             if self.trace.len() >= TRACE_LINES_MAX {
@@ -451,7 +451,7 @@ impl World {
             .position(|host| host.tablet.alias == *alias)
     }
 
-    /// Looks at the whole world: who could acknowledge, and whether all is well after healing.
+    /// Runs the periodic checks, such as which tablets could acknowledge, and whether the cluster has recovered.
     fn look(&mut self) {
         let able = self.able_to_acknowledge();
         let result = self.one_primary.able(&able);
@@ -477,7 +477,7 @@ impl World {
         self.after(10, SimEvent::Look);
     }
 
-    /// No coordinator has to refuse its own decision.
+    /// Checks that no coordinator has had to refuse its own decision.
     fn sound_decisions(&self) -> Result<(), Violation> {
         let blocked = |member: &Member| member.core.blocked(&self.set);
         let mut blocked = self.members.iter().filter_map(blocked);
@@ -499,7 +499,7 @@ impl World {
         self.done_ms = Some(self.now_ms);
     }
 
-    /// These ended together.
+    /// Handles transactions that have committed together.
     pub(super) fn all_committed(&mut self, host: usize, transactions: &[Transaction]) {
         for transaction in transactions {
             self.work_acknowledged(host, &transaction.what);
@@ -507,7 +507,7 @@ impl World {
         }
     }
 
-    /// An own row or a client's value was acknowledged and committed. What an applier commits is told to no client.
+    /// Handles a committed agent row or client value. No client gets an OK for a transaction that an applier commits.
     pub(super) fn committed(&mut self, host: usize, transaction: &Transaction) {
         let is_own = self.hosts[host].mysqld.is_own(transaction);
         if let What::Write(value) = transaction.what
@@ -550,7 +550,7 @@ pub(super) fn tablet(index: usize, set: &ReplicaSetName) -> Tablet {
     }
 }
 
-/// The first entry of the log where the policy is not the default one.
+/// The first log entry of a run whose durability policy is not the default.
 fn policy(set: &ReplicaSetName, acks: u32) -> Command {
     let mut record = forming_set(set.clone());
     record.durability = Durability::SemiSync {

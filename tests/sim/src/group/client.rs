@@ -19,46 +19,46 @@ use crate::{
     random::Random,
 };
 
-/// The keyspace under which the records lie.
+/// The keyspace that the test records belong to.
 pub(super) const KEYSPACE: &str = "ks";
-/// Answers after the faults ended that show that the group serves.
+/// This many reads and writes must be answered after the faults end, to show that the group serves requests.
 pub(super) const SERVED_ENOUGH: u64 = 3;
 
-/// What is asked of a member.
+/// The operation that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// Makes the keyspace; not part of the history.
+    /// Creates the keyspace; not part of the history.
     Prepare,
     Read(Vec<usize>),
     /// Record, expected revision, new value.
     Write(Vec<(usize, u64, Option<String>)>),
 }
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) client: usize,
-    /// The client's operation; later answers to earlier ones are not for it.
+    /// The number of the client's operation, so that late responses to earlier operations are ignored.
     pub(super) operation: u64,
     pub(super) request_id: String,
     pub(super) what: What,
 }
 
-/// What a member told a client.
+/// A member's response to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// What was found, and the index of the state in which it was.
+    /// The records that were read, and the log index of the state that they were read from.
     Read(Vec<Option<(u64, String)>>, u64),
     Written(u64),
     Conflict(usize, u64),
     Refused,
-    /// Not done here, or not known whether: to be asked again, of the leader if the member named it.
+    /// The request was not executed, or its outcome is unknown. Retry, at the leader if one is named.
     Again {
         leader: Option<usize>,
     },
 }
 
-/// What a client waits for.
+/// A client's outstanding request.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) id: Option<OperationId>,
@@ -67,7 +67,6 @@ pub(super) struct Pending {
     pub(super) since_heal: bool,
 }
 
-/// One client.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) random: Random,
@@ -106,7 +105,7 @@ impl Client {
         self.pending.is_none()
     }
 
-    /// A member did not do it: whom to ask next.
+    /// Chooses the member to ask next, after member `by` has asked for a retry.
     pub(super) fn sent_away(&mut self, by: usize, leader: Option<usize>, members: u64) {
         if let Some(leader) = leader {
             self.favourite = leader;
@@ -134,7 +133,7 @@ pub(super) fn found(state: &State, record: usize) -> Option<(u64, String)> {
     }
 }
 
-/// The changes that are asked for; none by a read.
+/// The record changes that an operation requests; none for a read.
 pub(super) fn changes(what: &What) -> Vec<Change> {
     match what {
         What::Read(_) => Vec::new(),
@@ -161,7 +160,7 @@ pub(super) fn change((record, expected, value): &(usize, u64, Option<String>)) -
     }
 }
 
-/// What a refusal tells a client.
+/// Converts a refusal to the response that a client gets.
 pub(super) fn told_refusal(refusal: &Refusal, records: usize) -> Reply {
     match refusal {
         Refusal::Conflict { key: at, found, .. } => {
@@ -216,9 +215,9 @@ mod tests {
     use super::*;
     use crate::group::{Plan, world::World};
 
-    /// Who only guesses may miss the leader among many machines that are gone.
+    /// A client that only picked members at random could miss the leader among many removed machines.
     #[test]
-    fn a_client_asks_the_leader_that_it_is_told_of() {
+    fn a_client_retries_at_the_leader_that_a_member_named() {
         for seed in 0..100 {
             let mut world = World::new(&Plan::of(seed));
             let leader = world.hosts.len() - 1;
@@ -229,7 +228,7 @@ mod tests {
                 leader: Some(leader),
             };
             world.answered(0, operation, 0, &told);
-            // Another member, which knows no leader, speaks late.
+            // A late response arrives from another member, which knows no leader.
             world.answered(0, operation, 0, &Reply::Again { leader: None });
             while world.clients[0].attempt == attempt {
                 world.go_on();

@@ -8,7 +8,7 @@ use super::{
 };
 
 impl World {
-    /// An idle client asks the next thing.
+    /// Starts the client's next operation, if it is idle.
     pub(super) fn client_turn(&mut self, index: usize) {
         let enough = self.served_reads.min(self.served_writes) >= SERVED_ENOUGH;
         if self.healed_us.is_some() && enough {
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// A client has waited for long: it turns to anybody.
+    /// Handles a client's timeout: it retries at a random member.
     pub(super) fn client_patience(&mut self, index: usize, attempt: u64) {
         let members = self.hosts.len() as u64;
         let client = &mut self.clients[index];
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    /// A client asks again, unless it has done so meanwhile.
+    /// Retries the client's request, unless it has already been retried.
     pub(super) fn client_asks_again(&mut self, index: usize, attempt: u64) {
         let client = &self.clients[index];
         let Some(pending) = client
@@ -139,7 +139,7 @@ impl World {
         }
     }
 
-    /// A client hears from a member.
+    /// Handles a member's response to a client.
     pub(super) fn answered(&mut self, index: usize, operation: u64, host: usize, told: &Reply) {
         let members = self.hosts.len() as u64;
         let client = &mut self.clients[index];
@@ -148,7 +148,7 @@ impl World {
         }
         if let Reply::Again { leader } = told {
             client.sent_away(host, *leader, members);
-            // Asked again a little later, and not beside an attempt that is under way.
+            // Retry after a short delay, and not concurrently with another attempt.
             let (attempt, wait_us) = (client.attempt, client.random.between(1, 40) * MS);
             self.after(
                 wait_us,

@@ -12,20 +12,20 @@ use crate::random::Random;
 /// One directory on one disk.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    /// What a start finds.
+    /// The durable contents, which a starting member loads.
     pub(super) stored: Stored,
     waiting: VecDeque<(u64, Batch)>,
     flushing: VecDeque<(u64, Batch)>,
     /// No space is left.
     pub(super) full: bool,
-    /// A flush that would end earlier ends then.
+    /// The disk is stalled: no flush ends before this time.
     pub(super) stalled_until_us: u64,
     /// How long a flush takes at most.
     pub(super) flush_us_max: u64,
 }
 
 impl Disk {
-    /// An empty one.
+    /// An empty disk.
     pub(super) fn new(flush_us_max: u64) -> Self {
         Self {
             flush_us_max,
@@ -33,12 +33,12 @@ impl Disk {
         }
     }
 
-    /// A batch is to be written.
+    /// Queues a batch for the next flush.
     pub(super) fn write(&mut self, sequence: u64, batch: Batch) {
         self.waiting.push_back((sequence, batch));
     }
 
-    /// Begins to flush everything that waits, if the disk is free and has space. True: it is to end later.
+    /// Starts flushing all queued batches, if the disk is idle and not full. Returns whether a flush started.
     pub(super) fn begin_flush(&mut self) -> bool {
         if self.full || !self.flushing.is_empty() || self.waiting.is_empty() {
             return false;
@@ -53,7 +53,7 @@ impl Disk {
         takes_us.max(self.stalled_until_us.saturating_sub(now_us))
     }
 
-    /// The flush has ended: the number of the last write in it.
+    /// Completes the flush, and returns the sequence number of its last write.
     pub(super) fn end_flush(&mut self, sabotage: Option<Sabotage>) -> Option<u64> {
         let last = self.flushing.back().map(|(sequence, _)| *sequence);
         for (_, batch) in self.flushing.drain(..) {
@@ -62,7 +62,7 @@ impl Disk {
         last
     }
 
-    /// The machine or the process is gone; returns how many writes that nobody was told of are there all the same.
+    /// Simulates a crash. Returns how many writes survive although they were never reported as durable.
     pub(super) fn crash(&mut self, random: &mut Random, sabotage: Option<Sabotage>) -> usize {
         self.waiting.clear();
         let survive = random.between(0, self.flushing.len() as u64) as usize;

@@ -9,7 +9,7 @@ use super::{
     world::{SimEvent, World},
 };
 
-/// How often the healed world is looked at.
+/// The interval at which recovery is checked after all faults are repaired.
 const LOOK_US: u64 = 10 * MS;
 
 impl World {
@@ -33,7 +33,7 @@ impl World {
         self.after(LOOK_US, SimEvent::Look);
     }
 
-    /// Looks whether all is well after healing.
+    /// Checks whether the group has recovered after the faults were repaired.
     pub(super) fn look(&mut self) {
         let Some(healed_us) = self.healed_us else {
             return;
@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    /// What is not yet as it must be.
+    /// Why the group has not fully recovered yet; `None` if it has.
     fn unhealed(&self) -> Option<String> {
         if self.served_reads.min(self.served_writes) < SERVED_ENOUGH {
             return Some(format!(
@@ -101,7 +101,7 @@ impl World {
         self.left_over(&wanted)
     }
 
-    /// Members that were removed end by themselves, except those that lost their disks and know of nothing.
+    /// Checks that removed members have stopped by themselves, except those that lost their disks and so cannot know.
     fn left_over(&self, wanted: &[usize]) -> Option<String> {
         let records = &self.judge.state().coordinators;
         if let Some(id) = records
@@ -112,7 +112,7 @@ impl World {
                 "the record of member {id}, which left, is still there"
             ));
         }
-        // One that knows only members that are gone as well has nobody to ask.
+        // A member that knows only other removed members cannot learn that it was removed.
         let knows = |host: &Host| {
             let process = host.process.as_ref();
             let known = process.map(|process| process.member.addresses());

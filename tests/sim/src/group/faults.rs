@@ -4,44 +4,44 @@
 use super::{FAULTS_END_MS, network::MS};
 use crate::random::Random;
 
-/// Whom a fault hits.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Whom {
-    /// The machine of this number, counted over those there are then.
+    /// The machine with this number, counted among those that exist when the fault starts.
     Machine(usize),
-    /// Whoever leads then.
+    /// The member that is leader when the fault starts.
     Leader,
 }
 
-/// What goes wrong.
+/// The kinds of fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// The process dies and starts again when the fault ends.
     Crash(Whom),
-    /// It dies between two effects of one step, after so many effects.
+    /// The process crashes in the middle of a step, after this many effects.
     CrashAtEffect(Whom, u64),
     /// All processes die at once.
     CrashAll,
-    /// The process sleeps: messages wait, time passes.
+    /// The process is paused: its messages queue up while time passes.
     Pause(Whom),
-    /// Flushes do not end.
+    /// The disk stalls, so flushes do not complete.
     DiskStall(Whom),
     DiskFull(Whom),
     /// Messages of one direction are lost.
     CutOneWay(Whom, Whom),
-    /// Nothing passes between it and the other members; clients reach it.
+    /// The member is cut off from the other members, but clients still reach it.
     Isolate(Whom),
-    /// Members with an even number hear nothing from the others.
+    /// Partitions the even-numbered members from the others.
     Halves,
-    /// Much is lost, doubled, late and out of order.
+    /// Many messages are lost, duplicated, delayed or reordered.
     Storm,
-    /// The leader is asked to hand over.
+    /// The leader is asked to transfer leadership.
     Transfer(Whom),
     /// A new machine joins the group.
     Join {
         at_once: bool,
     },
-    /// A member is to leave.
+    /// The operator removes a member.
     Leave(Whom),
     /// A new machine takes a member's place.
     Replace(Whom),
@@ -88,22 +88,22 @@ fn kind(number: usize, random: &mut Random) -> Kind {
     }
 }
 
-/// Which faults a story is about.
+/// Selects the kinds of fault in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Focus {
     /// All kinds.
     #[default]
     All,
-    /// Many short lives and leaders that cannot be reached: elections upon elections.
+    /// Frequent crashes and unreachable leaders, which cause many elections.
     Elections,
-    /// One alone: the disk of whoever leads hangs, and stays so until everything is healed.
+    /// A single fault: the leader's disk stalls until all faults are repaired.
     DiskOfLeader,
 }
 
-/// Kinds that make elections.
+/// The kinds of fault that cause elections.
 const OF_ELECTIONS: [usize; 6] = [0, 1, 2, 7, 8, 9];
 
-/// The faults of a seed. Each seed leaves out some kinds altogether, so that the others get deep.
+/// Generates the faults of a seed. Each seed omits some kinds, so that the others are tested more deeply.
 pub(super) fn schedule(random: &mut Random, focus: Focus) -> Vec<Fault> {
     if focus == Focus::DiskOfLeader {
         return vec![Fault {

@@ -12,9 +12,9 @@ use vt_coordinator_core::{
 use super::{client::Request, disk::Disk, network::MS};
 use crate::random::Random;
 
-/// Inputs that wait for a member; messages beyond it are lost.
+/// The capacity of a member's inbox; further messages are dropped.
 pub(super) const INBOX_MAX: usize = 4_096;
-/// The name of the cluster that all belong to.
+/// The name of the simulated cluster.
 pub(super) const CLUSTER: &str = "sim-1";
 
 /// A running member.
@@ -22,11 +22,11 @@ pub(super) struct Process {
     pub(super) member: Member,
     pub(super) inbox: Vec<Input>,
     pub(super) turn_due: bool,
-    /// Requests of clients to which it has not turned yet.
+    /// Client requests that the member has not yet started to serve.
     pub(super) arrived: Vec<Request>,
     pub(super) asked: BTreeMap<Token, WaitingRequest>,
     pub(super) last_token: u64,
-    /// To whom it can send: whose address it has, or had.
+    /// The members that this one can send to: those whose address it has ever known.
     pub(super) reached: BTreeSet<u64>,
 }
 
@@ -35,14 +35,14 @@ pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
     pub(super) process: Option<Process>,
-    /// Which process it is: what an earlier one began is nothing to a later one.
+    /// Counts the process's starts, so that events of an earlier process are ignored.
     pub(super) life: u64,
     pub(super) paused_until_us: u64,
     /// The process dies after so many effects.
     pub(super) crash_in_effects: Option<u64>,
-    /// Why the member ended itself, for good.
+    /// Why the member has stopped itself permanently.
     pub(super) ended: Option<StopReason>,
-    /// How often its disk was emptied, so that it is another directory.
+    /// How often the disk was wiped. Each wipe gives the data directory a new id.
     pub(super) times_emptied: u64,
     pub(super) tick_us: u64,
     wall_offset_ms: u64,
@@ -90,10 +90,10 @@ impl Host {
     }
 }
 
-/// A request that waits for its member.
+/// A request whose response from the member is pending.
 #[derive(Clone, Debug)]
 pub(super) struct WaitingRequest {
     pub(super) request: Request,
-    /// A write that would be refused, if the group confirms that what the member knows is the newest.
+    /// This is a write that will be refused once the group confirms that the member's state is current.
     pub(super) confirms: bool,
 }

@@ -58,7 +58,7 @@ impl World {
         self.input(host, Input::Tick);
     }
 
-    /// Ends the process of a machine without a word.
+    /// Kills the machine's process without any shutdown.
     pub(super) fn crash(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         machine.crash_in_effects = None;
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// Hands something to a member and sees to it that it turns to it.
+    /// Queues an input for a member, and schedules its processing.
     pub(super) fn input(&mut self, host: usize, input: Input) {
         let Some(process) = &mut self.hosts[host].process else {
             return;
@@ -88,7 +88,7 @@ impl World {
         self.wake(host);
     }
 
-    /// Sees to it that a member turns to what waits for it.
+    /// Schedules the member to process its queued inputs.
     pub(super) fn wake(&mut self, host: usize) {
         let machine = &mut self.hosts[host];
         let (life, paused_until_us) = (machine.life, machine.paused_until_us);
@@ -119,7 +119,7 @@ impl World {
         self.after(self.hosts[host].tick_us, SimEvent::Tick { host, life });
     }
 
-    /// The member takes everything that waits and does what follows.
+    /// Lets the member process all queued inputs, and executes the resulting effects.
     pub(super) fn turn(&mut self, host: usize, life: u64) {
         if !self.is_this(host, life) {
             return;
@@ -129,7 +129,7 @@ impl World {
             self.at(paused_until_us, SimEvent::Turn { host, life });
             return;
         }
-        // What it asks of the member joins the inbox of this turn.
+        // The inputs that client requests produce are processed in this same turn.
         self.serve(host);
         let machine = &mut self.hosts[host];
         let now = machine.now(self.now_us);
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// A member has ended itself: rightly only if it was removed.
+    /// Handles a member that has stopped itself, which is a violation unless it was removed.
     fn ended(&mut self, host: usize, why: StopReason) {
         let id = self.hosts[host].id;
         self.note(|| format!("member {id} ends: {why}"));
@@ -270,7 +270,7 @@ impl World {
         self.flush(host, life);
     }
 
-    /// The disk has no space left, or has again.
+    /// Marks the disk as full, or as having space again.
     pub(super) fn disk_full(&mut self, host: usize, full: bool) {
         let machine = &mut self.hosts[host];
         if machine.disk.full == full {

@@ -16,9 +16,9 @@ use crate::check::{
     revisions::{self, TimedAnswer},
 };
 
-/// Steps of a member between two comparisons of its whole state; its newest changes are compared after each step.
+/// A member's whole state is compared once per this many steps; its newest changes are compared after every step.
 const WHOLE_EVERY: u64 = 32;
-/// Entries applied in one step that mean a snapshot, or a start: then too.
+/// This many entries in one step indicate a snapshot or a restart, so the whole state is compared then too.
 const WHOLE_JUMP: u64 = 12;
 
 /// The type of entries that carry commands.
@@ -26,40 +26,40 @@ const NORMAL: u32 = 0;
 /// The types of messages that only leaders send: entries and heartbeats.
 const OF_LEADERS: [u32; 2] = [1, 6];
 
-/// What is known of one member from outside.
+/// The checker's view of one member.
 #[derive(Debug, Default)]
 struct View {
-    /// Every entry that it holds or held, by index, in its newest form.
+    /// The latest version of every entry that the member holds or held, by index.
     log: BTreeMap<u64, RaftEntry>,
     applied: u64,
     membership: Membership,
-    /// The true log replayed up to what it has applied.
+    /// The reference log, replayed up to the member's applied index.
     replayed: State,
     looks: u64,
 }
 
-/// An entry of the true log.
+/// An entry of the reference log.
 #[derive(Debug)]
 struct Entry {
     raw: RaftEntry,
-    /// What it says, if it is a command.
+    /// The decoded command, if the entry holds one.
     command: Option<Command>,
     first_by: u64,
 }
 
-/// All knowledge about all members.
+/// The invariant checker, with its records of all members.
 #[derive(Debug, Default)]
 pub(super) struct Judge {
     initial: State,
-    /// Who is in the group after each entry that changed it, as the first member that came there said.
+    /// The membership after each entry that changed it, as reported by the first member to apply that entry.
     memberships: BTreeMap<u64, Membership>,
-    /// What was applied at each index, and by whom first.
+    /// The reference log: the entry applied at each index, and the member that applied it first.
     log: BTreeMap<u64, Entry>,
-    /// The true log replayed to its end.
+    /// The state after replaying the whole reference log.
     state: State,
     leaders: BTreeMap<u64, u64>,
     views: BTreeMap<u64, View>,
-    /// Where each request took effect.
+    /// The log index at which each request took effect.
     effects: BTreeMap<String, u64>,
     /// Requests whose clients were told that they have no effect.
     refused: BTreeSet<String>,
@@ -68,7 +68,7 @@ pub(super) struct Judge {
     seen: Vec<TimedAnswer>,
 }
 
-/// What a member says of itself.
+/// A member's own report of its state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MemberReport<'a> {
     pub(super) id: u64,
@@ -80,7 +80,7 @@ pub(super) struct MemberReport<'a> {
 }
 
 impl Judge {
-    /// The state with which all begin, at this index.
+    /// `initial` is the state that all members start with, including its applied index.
     pub(super) fn new(initial: State) -> Self {
         Self {
             state: initial.clone(),
@@ -94,12 +94,12 @@ impl Judge {
         &self.state
     }
 
-    /// Who is in the group after the last change of it; nothing if there was none.
+    /// The membership after its last change; `None` if it never changed.
     pub(super) fn membership(&self) -> Option<&Membership> {
         self.memberships.values().next_back()
     }
 
-    /// How many writes clients were told of.
+    /// The number of acknowledged writes.
     pub(super) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
     }
@@ -109,7 +109,7 @@ impl Judge {
         self.leaders.len() as u64
     }
 
-    /// A member starts from this.
+    /// Records that a member starts from this stored state.
     pub(super) fn started(&mut self, id: u64, stored: &Stored) -> Result<(), Violation> {
         let applied = stored.snapshot.as_ref().map_or(0, |s| s.index);
         let entries = stored.entries.iter().map(|e| (e.index, e.clone()));
@@ -124,7 +124,7 @@ impl Judge {
         Ok(())
     }
 
-    /// A member asks for this to be written.
+    /// Records a batch that a member has asked its disk to write.
     pub(super) fn wrote(&mut self, id: u64, batch: &Batch) {
         let view = self.views.entry(id).or_default();
         if batch.reset {
@@ -137,7 +137,7 @@ impl Judge {
         }
     }
 
-    /// A member says something to another. What only a leader says shows it before it has committed anything.
+    /// Checks a message between members. Leader-only messages reveal a leader before it has committed anything.
     pub(super) fn spoke(&mut self, message: &MemberMessage) -> Result<(), Violation> {
         match &message.body {
             Some(Body::Raft(raft)) if OF_LEADERS.contains(&raft.message_type) => {
@@ -156,7 +156,7 @@ impl Judge {
         }
     }
 
-    /// Looks at a member after a step.
+    /// Checks a member after a step.
     pub(super) fn look(&mut self, said: MemberReport<'_>) -> Result<(), Violation> {
         let id = said.id;
         if said.leads {
@@ -191,7 +191,7 @@ impl Judge {
         self.group_changed(said, before, &group_before)
     }
 
-    /// Groups are the same for all at one index, and one change never makes two quorums that do not meet.
+    /// Checks that members agree on the membership at each index, and that no change allows two disjoint quorums.
     fn group_changed(
         &mut self,
         said: MemberReport<'_>,
@@ -225,7 +225,7 @@ impl Judge {
         }
     }
 
-    /// A member has applied the entry at this index.
+    /// Checks the entry that a member has applied at this index against the reference log.
     fn applied(&mut self, id: u64, index: u64) -> Result<(), Violation> {
         let Some(view) = self.views.get_mut(&id) else {
             return Ok(());
@@ -256,7 +256,7 @@ impl Judge {
         }
     }
 
-    /// The true log has grown by one entry.
+    /// Replays and checks an entry that was just added to the reference log.
     fn took_effect(&mut self, index: u64) -> Result<(), Violation> {
         let entry = &self.log[&index];
         let Some(command) = &entry.command else {
@@ -284,7 +284,7 @@ impl Judge {
         }
     }
 
-    /// A client was told that its request has no effect.
+    /// Records that a client was told that its request had no effect, and checks that this is true.
     pub(super) fn refused(&mut self, request_id: &str) -> Result<(), Violation> {
         self.refused.insert(request_id.to_owned());
         match self.effects.get(request_id) {
@@ -295,7 +295,7 @@ impl Judge {
         }
     }
 
-    /// The true log from its beginning up to this index.
+    /// Replays the reference log from its beginning up to this index.
     fn replay(&self, up_to: u64) -> Result<State, Violation> {
         let mut state = self.initial.clone();
         for index in self.initial.applied + 1..=up_to {
@@ -311,7 +311,7 @@ impl Judge {
         Ok(state)
     }
 
-    /// A client was told that something stands, or was read, at this index.
+    /// Records that a client's write or read was answered at this log index.
     pub(super) fn answered(
         &mut self,
         history: &History,
@@ -335,12 +335,12 @@ impl Judge {
         }
     }
 
-    /// Looks back over the whole story.
+    /// The final checks, over the history of the whole run.
     pub(super) fn at_end(&self, history: &History) -> Result<(), Violation> {
         for (request_id, revision) in &self.acknowledged {
             let entry = self.log.get(revision);
             let command = entry.and_then(|entry| entry.command.as_ref());
-            // Under a sabotage each attempt has a name of its own, which begins with that of the request.
+            // With a sabotage, each attempt has its own request id, which begins with that of the original request.
             let is_it = |command: &Command| {
                 let rest = command.request_id.strip_prefix(request_id);
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
@@ -368,12 +368,12 @@ fn command(entry: &RaftEntry) -> Result<Option<Command>, Violation> {
 
 fn replay_one(state: &mut State, index: u64, entry: &Entry) {
     if let Some(command) = &entry.command {
-        // Whether it was refused is part of the state that is compared.
+        // The result can be ignored, because refusals are recorded in the state that is compared.
         drop(apply::apply(state, index, command));
     }
 }
 
-/// A member's state against the log replayed from its beginning: what the entry at `index` did, or everything.
+/// Compares a member's state with the replayed log: only the effects of `entry`, or everything if `whole`.
 fn same(
     said: MemberReport<'_>,
     replayed: &State,

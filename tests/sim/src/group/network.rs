@@ -9,25 +9,25 @@ use crate::random::Random;
 /// Microseconds in a millisecond.
 pub(super) const MS: u64 = 1_000;
 
-/// The end of links at which all clients are; members are at the ends of their ids.
+/// The network address shared by all clients. A member's address is its id.
 pub(super) const CLIENTS: u64 = 0;
 
-/// How bad the weather is.
+/// The rates of network faults.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkQuality {
     pub(super) delay_us_max: u64,
-    /// Messages that take very long.
+    /// The percentage of messages that are delayed for very long.
     pub(super) slow_percent: u64,
-    /// The same of what clients ask: it may arrive when they have lost patience and were answered to another attempt.
+    /// The percentage of client requests that are so delayed that they may arrive after a retry was answered.
     pub(super) late_requests_percent: u64,
     pub(super) lost_percent: u64,
     pub(super) doubled_percent: u64,
-    /// Messages that do not wait for those sent before them.
+    /// The percentage of messages that may overtake earlier ones.
     pub(super) reordered_percent: u64,
 }
 
 impl LinkQuality {
-    /// What a quiet network does.
+    /// The settings of a healthy network.
     pub(super) const FAIR: LinkQuality = LinkQuality {
         delay_us_max: MS,
         slow_percent: 0,
@@ -37,7 +37,7 @@ impl LinkQuality {
         reordered_percent: 0,
     };
 
-    /// What a seed begins with.
+    /// Random settings for the start of a run.
     pub(super) fn drawn(random: &mut Random) -> Self {
         let wild = random.chance(50);
         let mut percent = |max: u64| {
@@ -64,7 +64,7 @@ impl LinkQuality {
 pub(super) struct Network {
     random: Random,
     pub(super) weather: LinkQuality,
-    /// How many faults cut a direction now.
+    /// For each direction of a link, the number of faults that currently cut it.
     cuts: BTreeMap<(u64, u64), u32>,
     last_arrival: BTreeMap<(u64, u64), u64>,
 }
@@ -83,12 +83,12 @@ impl Network {
         !self.cuts.contains_key(&(from, to))
     }
 
-    /// Cuts one direction; cuts add up.
+    /// Cuts one direction of a link. Cuts are counted, and each needs its own `mend`.
     pub(super) fn cut(&mut self, from: u64, to: u64) {
         *self.cuts.entry((from, to)).or_default() += 1;
     }
 
-    /// Takes one cut back.
+    /// Undoes one `cut`.
     pub(super) fn mend(&mut self, from: u64, to: u64) {
         if let Some(count) = self.cuts.get_mut(&(from, to)) {
             *count -= 1;
@@ -98,13 +98,13 @@ impl Network {
         }
     }
 
-    /// Everything whole, and good weather from now on.
+    /// Restores all links, and makes the network healthy from now on.
     pub(super) fn heal(&mut self) {
         self.cuts.clear();
         self.weather = LinkQuality::FAIR;
     }
 
-    /// When a message sent now arrives: never, once or twice.
+    /// The arrival times of a message sent now: none, one or two.
     pub(super) fn arrivals(&mut self, now_us: u64, from: u64, to: u64) -> Vec<u64> {
         let weather = self.weather;
         if self.random.chance(weather.lost_percent) || !self.passes(from, to) {

@@ -15,19 +15,19 @@ use vt_proto::{
 
 use super::network::MS;
 
-/// How often the operator looks.
+/// The interval at which the operator checks its goals.
 pub(super) const LOOK_US: u64 = 60 * MS;
-/// Machines that there may be in one story: quorums of all their sets are looked through.
+/// The most machines in one run. It is small because the quorum check enumerates all their subsets.
 pub(super) const MACHINES_MAX: usize = 9;
-/// A group takes no more members, those that leave included.
+/// The most members that a group accepts, including those that are leaving.
 pub(super) const COORDINATORS_MAX: usize = 7;
-/// The operator's requests carry it: answers to them are for nobody.
+/// The token of the operator's requests, whose responses are discarded.
 pub(super) const NOBODY: Token = Token(0);
 
-/// What the operator wants.
+/// A membership change that the operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// The machine of this member joins; its directory is named at once or when it has started.
+    /// Adds this member. Its directory id is recorded either immediately or once it has started.
     Join {
         id: u64,
         at_once: bool,
@@ -37,12 +37,12 @@ pub(super) enum Goal {
     },
 }
 
-/// The name of a member's data directory: another one each time it was emptied.
+/// The id of a member's data directory, which changes each time the disk is wiped.
 pub(super) fn directory(id: u64, times_emptied: u64) -> String {
     format!("d{id}-{times_emptied}")
 }
 
-/// Where a member serves.
+/// A member's network address.
 pub(super) fn address(id: u64) -> String {
     format!("host-{id}:15100")
 }
@@ -58,7 +58,7 @@ pub(super) fn record(id: u64, directory_id: String) -> Coordinator {
     }
 }
 
-/// The next change towards the goal; nothing if it is reached, or cannot be asked for yet.
+/// The next change towards the goal; `None` if the goal is reached, or no change can be requested yet.
 pub(super) fn change(goal: Goal, state: &State, directory_id: &str) -> Option<Change> {
     match goal {
         Goal::Join { id, at_once } => {
@@ -94,7 +94,7 @@ pub(super) fn change(goal: Goal, state: &State, directory_id: &str) -> Option<Ch
     }
 }
 
-/// Who should vote, according to these records.
+/// The members that should be voters, according to these records.
 pub(super) fn wanted_voters(state: &State) -> Vec<u64> {
     let records = state.coordinators.values().map(|record| &record.value);
     let voters = records.filter(|record| record.standing == Standing::Voter);
@@ -110,7 +110,7 @@ pub(super) fn is_quorum(group: &Membership, set: &[u64]) -> bool {
     majority(&group.voters) && (group.voters_before.is_empty() || majority(&group.voters_before))
 }
 
-/// Two sets of members without a common one, each of which can decide alone: one in each group.
+/// Finds two disjoint quorums, one in each membership, if there are any.
 pub(super) fn disjoint_quorums(
     one: &Membership,
     other: &Membership,

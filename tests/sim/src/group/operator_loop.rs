@@ -11,7 +11,7 @@ use vt_coordinator_core::{
 };
 
 impl World {
-    /// Everybody with an address that others know before they have records.
+    /// The addresses of all machines, which members know before any records exist.
     pub(super) fn contacts(&self) -> std::collections::BTreeMap<u64, String> {
         self.hosts
             .iter()
@@ -19,7 +19,7 @@ impl World {
             .collect()
     }
 
-    /// A new machine is to join.
+    /// Adds a machine, and a goal for it to join the group.
     pub(super) fn add_machine(&mut self, at_once: bool) -> Option<usize> {
         let leaving = self
             .goals
@@ -38,7 +38,7 @@ impl World {
         Some(self.hosts.len() - 1)
     }
 
-    /// A member is to leave, if enough stay and it is not leaving already.
+    /// Adds a goal to remove a member, if enough voters remain and it is not leaving already.
     pub(super) fn remove_machine(&mut self, host: usize) {
         let id = self.hosts[host].id;
         let leaving = self.goals.contains(&Goal::Leave { id });
@@ -51,8 +51,8 @@ impl World {
         }
     }
 
-    /// A machine loses its disk and knows it; another one takes its place. Only once, and where the others are a majority: what
-    /// comes after a lost quorum is not promised to be safe.
+    /// Wipes a machine's disk (the member knows of the loss) and replaces the machine. Done only once, and only if the
+    /// others are a majority, because safety is not guaranteed after a lost quorum.
     pub(super) fn wipe(&mut self, host: usize) {
         let id = self.hosts[host].id;
         let lost_before = self.hosts.iter().any(|host| host.times_emptied > 0);
@@ -79,7 +79,7 @@ impl World {
         self.add_machine(true);
     }
 
-    /// The operator looks whether what it wants is there, and asks the leader for it if not.
+    /// Checks the operator's goals, and sends the leader a request for any that is not reached yet.
     pub(super) fn operate(&mut self) {
         self.after(LOOK_US, SimEvent::Operate);
         let mut open = Vec::new();
@@ -88,7 +88,7 @@ impl World {
                 Goal::Join { id, .. } | Goal::Leave { id } => id,
             };
             let name = directory(id, self.hosts[id as usize - 1].times_emptied);
-            // A newcomer is asked for in the order of ids.
+            // New members are requested in the order of their ids.
             let later =
                 matches!(goal, Goal::Join { id, .. } if id > self.judge.state().next_coordinator);
             if later || change(goal, self.judge.state(), &name).is_some() {
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// Which machines must run in the end.
+    /// The machines that must be running at the end of the run.
     pub(super) fn wanted(&self) -> Vec<usize> {
         let ids = wanted_voters(self.judge.state());
         ids.into_iter().map(|id| id as usize - 1).collect()

@@ -6,24 +6,23 @@
 pub enum Sabotage {
     /// A member is told that its writes are on disk before they are.
     ReplyBeforeFsync,
-    /// Reads are answered from a member's state at once.
+    /// Reads are answered from a member's local state, without raft's ReadIndex.
     SkipReadIndex,
-    /// A retry counts as a request of its own.
+    /// A retry is treated as a new request instead of being deduplicated.
     ForgetDedupe,
-    /// One member applies what it gets in another order.
+    /// One member applies log entries in a different order.
     ApplyInHashOrder,
-    /// A member comes back with an emptied disk and says it were the same.
+    /// A member restarts with a wiped disk, but claims to have the same data directory.
     Amnesia,
-    /// A disk keeps the log and forgets in which terms the member promised something, and whom.
+    /// A disk keeps the log, but loses the member's term and vote.
     ForgetVote,
     /// Subscribers miss a change now and then.
     LoseChanges,
-    /// A conflict is told from the leader's state and is not remembered under the request's id.
+    /// A conflict is reported from the leader's local state, and is not recorded under the request's id.
     ForgetConflicts,
 }
 
 impl Sabotage {
-    /// All of them.
     pub const ALL: [Sabotage; 8] = [
         Sabotage::ReplyBeforeFsync,
         Sabotage::SkipReadIndex,

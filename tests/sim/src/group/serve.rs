@@ -18,7 +18,7 @@ use super::{
 };
 
 impl World {
-    /// A client's request arrives; the member turns to it when it is awake.
+    /// Queues a client's request, which the member serves when it next runs.
     pub(super) fn request(&mut self, host: usize, request: Request) {
         if let Some(process) = &mut self.hosts[host].process {
             process.arrived.push(request);
@@ -26,7 +26,7 @@ impl World {
         }
     }
 
-    /// The member turns to what has arrived.
+    /// Starts serving the queued client requests.
     pub(super) fn serve(&mut self, host: usize) {
         let process = self.hosts[host].process.as_mut();
         let arrived = process.map(|process| std::mem::take(&mut process.arrived));
@@ -47,7 +47,7 @@ impl World {
                     self.tell(host, token, told);
                 }
                 (What::Read(_), _) => self.ask(host, token, false),
-                // Records of keyspaces come with shards and replica sets, which nobody needs here.
+                // Bypass planning: it would give the keyspace shards and replica sets that the simulation doesn't need.
                 (What::Prepare, changes) => {
                     let command = Command::new(request.request_id, changes, Vec::new());
                     self.propose(host, token, command);
@@ -72,7 +72,7 @@ impl World {
         );
     }
 
-    /// Plans a write and goes on with what the plan says. Only a refusal is confirmed by the group before it is told.
+    /// Plans a write and executes the plan. Only a refusal is confirmed with the group before the client gets it.
     fn write(&mut self, host: usize, token: Token, request: &Request, confirmed: bool) {
         let Some(plan) = self.plan(host, request, confirmed) else {
             let status = self.hosts[host].status();
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// Nothing where the member does not lead.
+    /// Plans a write. `None` if the member is not the leader.
     fn plan(&self, host: usize, request: &Request, confirmed: bool) -> Option<Plan> {
         let machine = &self.hosts[host];
         let process = machine.process.as_ref().filter(|p| p.member.leads())?;
@@ -123,7 +123,7 @@ impl World {
         Some(intent::plan(state, &attempt, make))
     }
 
-    /// What came of a proposal.
+    /// Sends the outcome of a proposal to its client.
     pub(super) fn done(
         &mut self,
         host: usize,
@@ -145,7 +145,7 @@ impl World {
         self.tell(host, token, told);
     }
 
-    /// A member may look at its state now, or not.
+    /// Continues a request once the member knows whether its state is current enough to read.
     pub(super) fn readable(&mut self, host: usize, token: Token, outcome: Result<(), ReadError>) {
         let process = self.hosts[host].process.as_ref();
         let asked = process.and_then(|p| p.asked.get(&token)).cloned();
@@ -168,7 +168,7 @@ impl World {
         }
     }
 
-    /// To be asked again, at the machine that has this address.
+    /// A response that asks the client to retry, at the machine that has this address.
     fn again(&self, leader: Option<&str>) -> Reply {
         let is_it = |host: &Host| Some(operator::address(host.id).as_str()) == leader;
         let leader = self.hosts.iter().position(is_it);

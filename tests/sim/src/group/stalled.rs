@@ -6,24 +6,24 @@ use super::{
     world::{SimEvent, World},
 };
 
-/// What was on the disk before is answered by then.
+/// Writes that were on disk before the stall have been answered within this time.
 const ANSWERED_WITHIN_MS: u64 = 1_000;
-/// From then until another member leads and clients were told of writes: the next look at an idle disk, the patience with a write,
-/// a hand-over that fails, two elections, the clients' patience with the member that led before, and some of their tries.
+/// The further time until another member leads and acknowledges writes. It covers the next check of an idle disk, the
+/// write timeout, a failed hand-over, two elections, the clients' timeout at the old leader, and a few retries.
 const SERVES_WITHIN_MS: u64 = 4_500;
 
 impl World {
-    /// The disk of this machine begins to hang.
+    /// Stalls this machine's disk until `until_us`.
     pub(super) fn stall_disk(&mut self, host: usize, until_us: u64) {
         self.hosts[host].disk.stalled_until_us = until_us;
-        // Nothing else is wrong then.
+        // With this focus there are no other faults, so the time limits apply.
         if self.focus == Focus::DiskOfLeader {
             let happening = SimEvent::WithoutHung { host, told: None };
             self.after(ANSWERED_WITHIN_MS * MS, happening);
         }
     }
 
-    /// Looks whether the others have done what they must have done by now. `told`: of how many writes clients had been told.
+    /// Checks that the other members took over in time. `told`: the number of acknowledged writes at the first check.
     pub(super) fn without_hung(&mut self, host: usize, told: Option<usize>) {
         let id = self.hosts[host].id;
         let now_told = self.judge.acknowledged();

@@ -14,10 +14,9 @@ use super::{
 };
 use crate::{check::Violation, random::Random};
 
-/// What a subscriber holds of one record, as it came.
+/// A subscriber's copy of the records, each with its revision and value as received.
 type Held = BTreeMap<String, (u64, Option<wire::RecordValue>)>;
 
-/// One subscriber.
 #[derive(Debug)]
 pub(super) struct Watcher {
     random: Random,
@@ -52,7 +51,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Takes everything that a member has beyond the position.
+    /// Applies all of the member's changes after this subscriber's position.
     fn follow(
         &mut self,
         state: &State,
@@ -97,7 +96,7 @@ impl Watcher {
                 .iter()
                 .try_for_each(|delta| self.take(&delta.bytes))?;
         }
-        // A member that is behind has nothing to say; another one has, and then everything must be there.
+        // A member that is behind sends nothing. After any newer change, the subscriber must match the member's state.
         if newer == 0 {
             return Ok(());
         }
@@ -115,7 +114,7 @@ impl Watcher {
 }
 
 impl World {
-    /// A subscriber looks at its member, or goes to another one.
+    /// Lets a subscriber poll its member, or switch to another one.
     pub(super) fn watch(&mut self, index: usize) {
         let hosts = self.hosts.len() as u64;
         let lossy = self.sabotage == Some(Sabotage::LoseChanges);
@@ -128,7 +127,7 @@ impl World {
         let mut followed = Ok(());
         if let Some(process) = &machine.process
             && self.now_us >= machine.paused_until_us
-            // A member that was never told anything has nothing to be watched.
+            // A member that has not received any state yet cannot be watched.
             && !process.member.core().state().coordinators.is_empty()
         {
             let core = process.member.core();

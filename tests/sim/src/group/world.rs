@@ -25,12 +25,12 @@ use crate::{
     stories::{RunOptions, RunResult, Simulation},
 };
 
-/// Lines of trace that are kept: the end of a story tells most.
+/// Only this many of the last trace lines are kept, because the end of a run is the most informative.
 const TRACE_LINES_MAX: usize = 2_000;
-/// The index of the state that all first members begin with.
+/// The log index of the state that the initial members start with.
 const FIRST_INDEX: u64 = 1;
 
-/// What to run.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
@@ -40,7 +40,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The story of a seed.
+    /// The default plan for a seed.
     pub fn of(seed: u64) -> Self {
         Self {
             seed,
@@ -63,7 +63,7 @@ impl Simulation for Plan {
     }
 }
 
-/// What was counted in a story.
+/// The counters of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     pub operations: usize,
@@ -72,7 +72,7 @@ pub struct Seen {
     pub crashes: u64,
 }
 
-/// Something that happens at a time.
+/// An event in the simulation's queue.
 #[derive(Clone, Debug)]
 pub(super) enum SimEvent {
     Tick {
@@ -120,7 +120,7 @@ pub(super) enum SimEvent {
     FaultEnds {
         index: usize,
     },
-    /// The group must do without the member whose disk hangs.
+    /// Checks that the group works without the member whose disk is stalled.
     WithoutHung {
         host: usize,
         told: Option<usize>,
@@ -133,7 +133,7 @@ pub(super) enum SimEvent {
     Look,
 }
 
-/// Everything there is.
+/// The whole state of the simulation.
 pub(super) struct World {
     pub(super) now_us: u64,
     queue: BTreeMap<(u64, u64), SimEvent>,
@@ -142,7 +142,7 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) network: Network,
     pub(super) hosts: Vec<Host>,
-    /// What the operator wants, reached or not.
+    /// The operator's membership goals, including those already reached.
     pub(super) goals: Vec<Goal>,
     pub(super) open_goals: usize,
     pub(super) clients: Vec<Client>,
@@ -154,7 +154,7 @@ pub(super) struct World {
     pub(super) judge: Judge,
     pub(super) focus: Focus,
     faults: Vec<Fault>,
-    /// What a fault that goes on has hit.
+    /// The machines that each active fault has hit.
     hit: BTreeMap<usize, Vec<usize>>,
     only_faults: Option<Vec<usize>>,
     pub(super) sabotage: Option<Sabotage>,
@@ -169,7 +169,7 @@ pub(super) struct World {
     trace: VecDeque<String>,
 }
 
-/// Runs one story to its end.
+/// Executes one run to its end.
 fn run(plan: &Plan) -> RunResult<Seen> {
     let mut world = World::new(plan);
     world.begin();
@@ -260,25 +260,25 @@ impl World {
         });
     }
 
-    /// Lets something happen later.
+    /// Schedules an event at `at_us`.
     pub(super) fn at(&mut self, at_us: u64, happening: SimEvent) {
         self.sequence += 1;
         self.queue
             .insert((at_us.max(self.now_us), self.sequence), happening);
     }
 
-    /// Lets something happen after a while.
+    /// Schedules an event `wait_us` from now.
     pub(super) fn after(&mut self, wait_us: u64, happening: SimEvent) {
         self.at(self.now_us + wait_us, happening);
     }
 
-    /// A point of true time of its own: calls and answers are never at one time.
+    /// A unique, increasing timestamp, so that no two calls or responses have the same time.
     pub(super) fn moment(&mut self) -> u64 {
         self.moments += 1;
         self.moments
     }
 
-    /// A line of the trace; made only when somebody reads it.
+    /// Adds a line to the trace. The line is formatted only if tracing is on.
     pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
         if self.tracing {
             if self.trace.len() >= TRACE_LINES_MAX {
@@ -300,7 +300,7 @@ impl World {
         }
     }
 
-    /// Lets the next thing happen.
+    /// Processes the next event.
     pub(super) fn go_on(&mut self) {
         let Some(((at_us, _), happening)) = self.queue.pop_first() else {
             self.violation = Some("nothing happens any more".to_owned());
@@ -341,7 +341,7 @@ impl World {
         }
     }
 
-    /// A member says something to another.
+    /// Sends a message between members over the simulated network.
     pub(super) fn send(&mut self, message: Box<MemberMessage>) {
         let spoke = self.judge.spoke(&message);
         self.check(spoke);
@@ -357,7 +357,7 @@ impl World {
             return;
         };
         if self.hosts[host].process.is_none() && self.random.chance(30) {
-            // Its machine says that nobody listens there.
+            // The target process is down, so the sender learns that it is unreachable.
             let sender = self.hosts.iter().position(|host| host.id == from);
             if let Some(sender) = sender {
                 self.input(sender, Input::Unreachable(to));
@@ -520,7 +520,7 @@ impl World {
     }
 }
 
-/// Swaps what two neighbouring entries say: as if a member applied what came together in an order of its own.
+/// Swaps the data of the message's last two entries, as if a member applied a batch in the wrong order.
 fn disorder(message: &mut MemberMessage) {
     let Some(Body::Raft(raft)) = &mut message.body else {
         return;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::server::{KEYS, Rows, Server, shard_of};
 use crate::check::Violation;
 
-/// Rows in these schemas, if each is there once and in its shard. `is_checked` chooses the keys.
+/// Collects the rows of these schemas, checking that each occurs once and in its shard. `is_checked` selects the keys.
 fn gathered(
     server: &Server,
     schemas: &[String],
@@ -43,7 +43,7 @@ pub fn copies_follow_the_log(server: &Server) -> Result<(), Violation> {
     }
 }
 
-/// `switched` is the side after the last RENAME TABLE.
+/// Checks that acknowledged writes are in the tables in use. `switched` is the side after the last RENAME TABLE.
 pub fn writes_are_kept(server: &Server, switched: bool) -> Result<(), Violation> {
     let places = &server.places;
     let (used, unused) = match switched {

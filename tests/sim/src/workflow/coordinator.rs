@@ -27,7 +27,7 @@ use vt_proto::{
 
 use super::Scenario;
 
-/// Of each replica set.
+/// The number of tablets in each replica set.
 pub const TABLETS: usize = 3;
 
 pub struct Coordinator {
@@ -35,7 +35,7 @@ pub struct Coordinator {
     health: Health,
     keyspace: KeyspaceName,
     sets: Vec<ReplicaSetName>,
-    /// Each with the time at which it commits.
+    /// Pending proposals, each with the time at which it commits.
     proposals: VecDeque<(u64, Command)>,
     requests: u64,
 }
@@ -161,7 +161,7 @@ impl Coordinator {
         self.set_primary(set, Some(1));
     }
 
-    /// A command that another one has overtaken is refused, and changes nothing.
+    /// Applies a command. One that conflicts with an earlier change is refused, and changes nothing.
     fn commit(&mut self, command: &Command) {
         let index = self.state.applied + 1;
         let _ = apply(&mut self.state, index, command);
@@ -187,7 +187,7 @@ impl Coordinator {
         report
     }
 
-    /// The outcome of a failover, or with None its start.
+    /// Records the new primary after a failover, or with `None` the start of the failover.
     pub fn set_primary(&mut self, set: usize, epoch: Option<u64>) {
         let primary = epoch.map(|it| self.primary(set, it).tablet.alias);
         let record = self.state.replica_sets.get_mut(&self.sets[set]);
@@ -203,7 +203,7 @@ impl Coordinator {
         self.state.replica_sets[&self.sets[set]].value.epoch.0
     }
 
-    /// A new leader has heard nobody.
+    /// Simulates a change of leader: the new one has no agent reports yet.
     pub fn change_leader(&mut self, now_ms: u64) {
         self.health.restart(at(now_ms));
     }
@@ -302,7 +302,7 @@ impl Coordinator {
             .extend(command.ok().map(|it| (now_ms + delay_ms, it)));
     }
 
-    /// Commits what is due, and proposes the next step. Returns the messages of the commits.
+    /// Commits the proposals that are due, and proposes the next step. Returns the commits' event messages.
     pub fn lead(&mut self, now_ms: u64, delay_ms: u64) -> Vec<String> {
         let mut messages = Vec::new();
         while let Some((_, command)) = self.proposals.pop_front_if(|it| it.0 <= now_ms) {

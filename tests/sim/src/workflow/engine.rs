@@ -16,9 +16,9 @@ const LOCK_TIME_MAX_MS: u64 = 400;
 
 #[derive(Clone, Debug)]
 enum Statement {
-    /// Decides what follows, in a new session.
+    /// Chooses the next statements in a new session.
     Connect,
-    /// Decides what follows, within a session.
+    /// Chooses the next statements within the current session.
     Work,
     Create(String, Option<Rows>),
     Drop(String),
@@ -72,7 +72,7 @@ impl Engine {
         }
     }
 
-    /// Runs the next statement. Returns whether it has switched.
+    /// Runs the next statement. Returns whether it was the RENAME TABLE that switches the tables.
     pub fn step(&mut self, server: &mut Server, order: &Workflow, now_ms: u64) -> bool {
         let statement = self.statements.pop_front().unwrap_or(Statement::Connect);
         let is_switch = matches!(statement, Statement::Rename);
@@ -227,7 +227,7 @@ impl Engine {
         });
         self.report.diff = state.diff;
         if is_copied {
-            // Check 1 compares the tables after every commit.
+            // A requested diff needs no work here, because property 1 compares the tables after every commit.
             state.diff = order.diff;
         }
         self.copy(!is_copied);
@@ -282,7 +282,7 @@ impl Engine {
         }
     }
 
-    /// After a duplicate it rolls back. The next transaction reads more of the log.
+    /// Commits, or rolls back after a duplicate key; the next transaction then reads more of the log.
     fn commit(&mut self, server: &mut Server) {
         let own = std::mem::take(&mut self.transaction);
         if own.has_duplicate {

@@ -20,7 +20,7 @@ pub const ROUTERS: usize = 2;
 pub enum Fault {
     KillEngine,
     KillPrimary,
-    /// The agent goes on with its last order, and hears and says nothing.
+    /// The agent is cut off from the coordinators, and keeps following its last order.
     CutOffAgent,
     LoseLeader,
     FreezeRouter,
@@ -82,12 +82,12 @@ impl Schedule {
     }
 }
 
-/// During the faults the operator does anything, and afterwards ends the workflow.
+/// The operator's next request: a random one while faults are injected, and afterwards one that ends the workflow.
 pub fn request(workflow: &Workflow, now_ms: u64, random: &mut Random) -> Option<Action> {
     use Action::*;
     let end = if workflow.switched { Complete } else { Cancel };
     let is_late = now_ms >= FAULTS_END_MS;
-    // An operator who gives up on a switch meets the most races.
+    // Giving up after a failed switch provokes the most races.
     let is_impatient = workflow.failed_switches > 0 && workflow.phase == Phase::Running;
     match random.between(0, 999) {
         0..20 if is_late => Some(end),

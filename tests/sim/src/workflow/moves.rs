@@ -46,12 +46,12 @@ struct World<'a> {
     clones: Vec<CloningTablet>,
     /// What follows from the records.
     published: Routing,
-    /// Each with the time until which it hears nothing.
+    /// Each router's routing, and the time until which it receives no updates.
     routers: [(Routing, u64); ROUTERS],
-    /// What the acknowledged writes add up to.
+    /// The expected rows: the result of all acknowledged writes.
     truth: Rows,
     leaderless_until_ms: u64,
-    /// When a writer last could write, or a fault last explained that it could not.
+    /// The last time at which a write was possible, or was prevented by a known fault.
     free_at_ms: u64,
     faults: Schedule,
     outcome: RunResult<Seen>,
@@ -222,7 +222,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The operator's request, the leader's step, and its messages. Each message arrives sooner or later.
+    /// Handles the operator's request, the leader's step and its messages. Every message arrives eventually.
     fn lead(&mut self) {
         let (now_ms, delay_ms) = (self.now_ms, self.random.between(0, 4) * TICK_MS);
         // The API passes a request on only when every router has confirmed the last switch.
@@ -339,7 +339,7 @@ impl<'a> World<'a> {
         primary.process.step(set, servers, order, self.now_ms)
     }
 
-    /// One transaction through one of the routers, by the routing that this router has.
+    /// Writes one transaction through a random router, using that router's possibly stale routing.
     fn write(&mut self) -> Result<(), Violation> {
         let Routing { home, holds, .. } = self.random.pick(&self.routers).0;
         let Primary {

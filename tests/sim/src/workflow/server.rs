@@ -11,7 +11,7 @@ pub const TABLE: &str = "t";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub sharding_key: u8,
-    /// Under a unique key.
+    /// A column with a unique key.
     pub unique: u8,
     pub version: u64,
 }
@@ -21,9 +21,9 @@ pub type Rows = BTreeMap<Key, Row>;
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub noted: Noted,
-    /// The ids of the transactions whose changes have been copied are the first so many of the log, and this is the last.
+    /// How many transactions of the log have been copied, and the id of the last of them.
     pub position: (usize, u64),
-    /// The keys below it have been copied.
+    /// All keys below this one have been copied.
     pub copied_to: Key,
     pub diff: u32,
 }
@@ -38,16 +38,16 @@ pub struct Write {
 #[derive(Debug)]
 pub struct Server {
     pub places: Places,
-    /// Each with its table, if it has one.
+    /// The schemas by name, each with its table's rows if the table exists.
     pub schemas: BTreeMap<String, Option<Rows>>,
     pub state: Option<State>,
     pub log: Vec<Write>,
-    /// The log's last transaction waits for a replica. It is not visible yet, and a failover may take it back.
+    /// The log's last transaction awaits a replica's acknowledgement. It is not visible yet; a failover may lose it.
     pub has_unacknowledged: bool,
     pub is_locked: bool,
-    /// A client's open transaction keeps the lock from being granted until then.
+    /// A client's open transaction blocks the lock until this time.
     pub blocked_until_ms: u64,
-    /// What the acknowledged writes add up to.
+    /// The expected rows: the result of all acknowledged writes.
     pub truth: Rows,
 }
 
@@ -113,7 +113,7 @@ impl Server {
             .find_map(|it| self.table(it)?.get(&key).copied())
     }
 
-    /// The position after so many transactions.
+    /// The log position after `count` transactions.
     pub fn position(&self, count: usize) -> (usize, u64) {
         (
             count,
@@ -156,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Runs the engine's own statement for a switch.
+    /// Executes the RENAME TABLE that the production engine generates for a switch.
     pub fn rename(&mut self) {
         let tables = |homes: &[String]| vec![vec![TABLE.to_owned()]; homes.len()];
         let (old, new) = (&self.places.old_homes, &self.places.new_homes);

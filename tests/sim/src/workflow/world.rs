@@ -24,7 +24,7 @@ struct Primary {
     engine: Engine,
     order: Option<Workflow>,
     epoch: u64,
-    /// By the RENAME statements that have run.
+    /// Whether the tables are switched, according to the RENAME statements that have run.
     switched: bool,
     /// The schemas that the unacknowledged write went to.
     written: Vec<String>,
@@ -38,10 +38,10 @@ struct World<'a> {
     random: Random,
     coordinator: Coordinator,
     primaries: Vec<Primary>,
-    /// Each with the time until which it hears nothing.
+    /// Each router's routing, and the time until which it receives no updates.
     routers: [(Routing, u64); ROUTERS],
     leaderless_until_ms: u64,
-    /// When a writer last could write, or a fault last explained that it could not.
+    /// The last time at which a write was possible, or was prevented by a known fault.
     free_at_ms: u64,
     faults: Schedule,
     /// The schemas of the keyspace's shards at the start.
@@ -192,7 +192,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The operator's request, the leader's step, and its messages. Each message arrives sooner or later.
+    /// Handles the operator's request, the leader's step and its messages. Every message arrives eventually.
     fn lead(&mut self) -> Result<(), Violation> {
         let (now_ms, delay_ms) = (self.now_ms, self.random.between(0, 4) * TICK_MS);
         if let Some(action) = request(self.coordinator.workflow(), now_ms, &mut self.random) {
@@ -285,7 +285,7 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    /// One transaction through one of the routers, by the routing that this router has.
+    /// Writes one transaction through a random router, using that router's possibly stale routing.
     fn write(&mut self, set: usize) -> Result<(), Violation> {
         let (routing, primary) = (self.random.pick(&self.routers).0, &mut self.primaries[set]);
         let server = &mut primary.server;

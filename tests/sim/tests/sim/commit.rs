@@ -14,12 +14,12 @@ const SEEDS: Seeds = Seeds {
 const SABOTAGE_SEEDS_MAX: u64 = 5_000;
 
 #[test]
-fn transfers_stay_whole_under_faults_and_in_restores() {
+fn transfers_stay_atomic_under_faults_and_in_restores() {
     SEEDS.hold(1, |seed| Plan::of(seed, None));
 }
 
 #[test]
-fn the_runs_reach_the_dangerous_moments() {
+fn the_runs_cover_unknown_outcomes_agent_recovery_snapshots_and_restores() {
     let all = Vec::from_iter((1..=100).map(|it| tell(&Plan::of(it, None)).seen));
     let counts: [fn(&Seen) -> usize; 6] = [
         |it| it.committed,
@@ -34,7 +34,7 @@ fn the_runs_reach_the_dangerous_moments() {
 }
 
 #[test]
-fn each_broken_rule_is_noticed() {
+fn each_sabotage_is_detected_by_its_check() {
     for (sabotage, check) in [
         (Sabotage::BelievesAnyPrimary, "1:"),
         (Sabotage::RollsBackWhenUnsure, "1:"),

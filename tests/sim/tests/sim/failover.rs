@@ -12,12 +12,12 @@ const SEEDS: Seeds = Seeds {
     variables: "VT_SIM",
     usual: 20,
 };
-/// Seeds within which each sabotage must be noticed.
+/// Each sabotage must be detected within this many seeds.
 const SABOTAGE_SEEDS_MAX: u64 = 400;
-/// Seeds of each focus that must be well where nothing is sabotaged.
+/// The number of seeds per focus that must pass without sabotage.
 const FOCUS_SEEDS: u64 = 25;
 
-/// The story of a seed with faults of one kind.
+/// Returns a function that builds a seed's plan with this focus.
 fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
     move |seed| Plan {
         focus,
@@ -25,32 +25,32 @@ fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
     }
 }
 
-/// What happened so often in the first twenty stories of a kind: faults that do not come prove nothing.
+/// Sums a counter over the first 20 runs of a focus, so that tests can check that the faults really occurred.
 fn seen(focus: Focus, what: impl Fn(Seen) -> usize) -> usize {
     let stories = (1..=20).map(with(focus));
     stories.map(|story| what(tell(&story).seen)).sum()
 }
 
 #[test]
-fn seeds_that_once_failed_hold() {
+fn seeds_that_once_failed_now_pass() {
     stories::hold(stories::once_failed("regressions/failover.txt"), Plan::of);
 }
 
 #[test]
-fn clusters_are_safe_under_faults_and_whole_after_them() {
+fn clusters_are_safe_under_faults_and_recover_after_them() {
     SEEDS.hold(1, Plan::of);
 }
 
-/// Policies change while primaries die. What was acknowledged under one is kept under the next.
+/// Durability policies change while primaries die. Writes acknowledged under one policy survive under the next.
 #[test]
-fn policies_change_safely() {
+fn changing_the_durability_policy_loses_no_acknowledged_write() {
     SEEDS.hold(2, with(Focus::Policy));
 }
 
-/// Each of these breaks one rule; a checker must notice, or it would not notice a real mistake either.
+/// Each sabotage breaks one rule. A checker that missed it would also miss a real bug.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn sabotage_is_noticed() {
+fn each_sabotage_is_detected_by_a_checker() {
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
     let stuck = |violation: &str| violation.contains("still applying");
     for (sabotage, focus, wanted) in [
@@ -82,10 +82,10 @@ fn sabotage_is_noticed() {
     }
 }
 
-/// The same worlds without the sabotage.
+/// Runs the focuses of the sabotage test without any sabotage.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn every_focus_is_well_without_sabotage() {
+fn every_focus_passes_without_sabotage() {
     for focus in [
         Focus::Disconnection,
         Focus::Backlog,
@@ -97,9 +97,9 @@ fn every_focus_is_well_without_sabotage() {
     }
 }
 
-/// A primary that cannot write for its disk's sake is replaced in time; the checkers of every story hold too.
+/// A primary whose disk is full or stalled is replaced in time, and all the usual checks pass.
 #[test]
-fn a_bad_disk_does_not_keep_writes_from_going_on() {
+fn writes_resume_on_another_tablet_when_the_primarys_disk_fails() {
     SEEDS.hold(1, with(Focus::Disks));
     let moved = seen(Focus::Disks, |seen| seen.moved);
     assert!(
@@ -108,21 +108,21 @@ fn a_bad_disk_does_not_keep_writes_from_going_on() {
     );
 }
 
-/// Whoever is only late is well: no primary is deposed where nobody died, hung or was cut off. The checker of deposed primaries tells.
+/// No primary is deposed unless something died, hung or was cut off. The checker of deposed primaries verifies it.
 #[test]
-fn slow_hosts_and_links_are_not_dead() {
+fn slow_hosts_and_links_cause_no_failover() {
     SEEDS.hold(1, with(Focus::Slow));
 }
 
-/// A lost host is taken out of the ackers whether its mysqld is alive or not; the checkers of every story hold too.
+/// A lost host is removed from the ackers whether or not its mysqld is alive, and all the usual checks pass.
 #[test]
-fn a_lost_host_is_locked_out() {
+fn a_lost_host_is_locked_out_and_removed_from_the_ackers() {
     SEEDS.hold(1, with(Focus::HostLoss));
     let locked_out = seen(Focus::HostLoss, |seen| seen.locked_out);
     assert!(locked_out >= 5, "{locked_out} ackers were locked out");
 }
 
-/// A tablet that was deleted acknowledges nothing, though its mysqld goes on; it joins again as one that nobody knows.
+/// A deleted tablet acknowledges nothing, although its mysqld keeps running. It rejoins as a new tablet.
 #[test]
 fn a_deleted_tablet_acknowledges_nothing() {
     SEEDS.hold(2, with(Focus::Deletion));
@@ -130,34 +130,34 @@ fn a_deleted_tablet_acknowledges_nothing() {
     assert!(deleted >= 5, "{deleted} tablets were deleted");
 }
 
-/// A replica that cannot apply what it received leaves the ackers and gets other data, whoever dies meanwhile.
+/// A replica that cannot apply its relay log leaves the ackers and is cloned, even if other tablets die meanwhile.
 #[test]
-fn a_replica_that_cannot_apply_is_copied() {
+fn a_replica_that_cannot_apply_its_relay_log_is_cloned() {
     SEEDS.hold(2, with(Focus::Broken));
 }
 
-/// What somebody wrote on a replica never becomes the primary's, whoever dies before that replica has left the ackers.
+/// A direct write on a replica never reaches a primary, even if tablets die before that replica leaves the ackers.
 #[test]
-fn what_a_stranger_wrote_is_not_promoted() {
+fn a_direct_write_on_a_replica_never_reaches_a_primary() {
     SEEDS.hold(2, with(Focus::Strangers));
 }
 
-/// A tablet that only reads has no part in any of it, whatever happens to it and to the others.
+/// An rdonly tablet takes no part in acknowledgements or failovers, whichever faults occur.
 #[test]
-fn a_read_only_tablet_is_nobodys_acker() {
+fn an_rdonly_tablet_is_never_an_acker() {
     SEEDS.hold(1, |seed| Plan {
         read_only: true,
         ..Plan::of(seed)
     });
 }
 
-/// A host that comes back empty under the alias of one that acknowledged answers for nothing before it has caught up.
+/// An acker's host comes back empty under the same alias. Failovers must not rely on it until it has caught up.
 #[test]
-fn a_host_that_was_installed_anew_has_forgotten() {
+fn a_reinstalled_host_is_not_trusted_until_it_has_caught_up() {
     SEEDS.hold(2, with(Focus::Reinstallation));
 }
 
-/// Readers never leave by themselves: where agents do not end them, a failover waits for ever.
+/// The readers never disconnect, so a failover would wait forever if agents did not kill them.
 #[test]
 fn idle_readers_block_no_failover() {
     stories::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
@@ -170,9 +170,9 @@ fn idle_readers_block_no_failover() {
     assert!(!found.is_empty(), "no reader blocked a failover");
 }
 
-/// Saturation is an alarm: nobody is deposed for it.
+/// Overload is a reason for an alert, but not for a failover.
 #[test]
-fn too_much_to_do_is_no_death() {
+fn an_overloaded_primary_is_not_deposed() {
     for seed in 1..=50 {
         let outcome = tell(&with(Focus::Saturation)(seed));
         assert_eq!(outcome.violation, None, "seed {seed}");
@@ -185,6 +185,6 @@ fn too_much_to_do_is_no_death() {
 }
 
 #[test]
-fn a_seed_replays() {
+fn the_same_seed_gives_the_same_run() {
     stories::replays(Plan::of);
 }

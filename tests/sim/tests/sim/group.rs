@@ -12,33 +12,33 @@ const SEEDS: Seeds = Seeds {
     variables: "VT_GROUP",
     usual: 60,
 };
-/// Seeds within which each sabotage must be noticed: the rarest, a forgotten vote, shows in 18 of a thousand.
+/// Each sabotage must be detected within this many seeds. The rarest, a lost vote, shows in 18 of 1,000.
 const SABOTAGE_SEEDS_MAX: u64 = 1_000;
 
 #[test]
-fn seeds_that_once_failed_hold() {
+fn seeds_that_once_failed_now_pass() {
     stories::hold(stories::once_failed("regressions/group.txt"), Plan::of);
 }
 
 #[test]
-fn groups_are_safe_under_faults_and_whole_after_them() {
+fn coordinator_groups_are_safe_under_faults_and_recover_after_them() {
     SEEDS.hold(1, Plan::of);
 }
 
-/// A leader that cannot write decides nothing: another one must, soon, whatever the weather is.
+/// A leader that cannot write decides nothing, so another member must take over soon, even on a bad network.
 #[test]
-fn another_leads_when_the_disk_of_the_leader_hangs() {
+fn another_member_takes_over_when_the_leaders_disk_hangs() {
     SEEDS.hold(3, |seed| Plan {
         focus: Focus::DiskOfLeader,
         ..Plan::of(seed)
     });
 }
 
-/// Each of these breaks one rule on which the members rely; a checker must notice, or it would not notice a real mistake either.
+/// Each sabotage breaks one rule that the members rely on. A checker that missed it would also miss a real bug.
 #[test]
 #[ignore = "make long SUITE=sim"]
-fn sabotage_is_noticed() {
-    // That nothing goes on any more would be noticed without a checker.
+fn each_sabotage_is_detected_by_a_checker() {
+    // Only safety violations count: a group that is stuck would be noticed even without a checker.
     let unsafe_only = |violation: &str| !violation.contains("after the faults ended");
     for sabotage in Sabotage::ALL {
         let focus = match sabotage {
@@ -62,6 +62,6 @@ fn sabotage_is_noticed() {
 }
 
 #[test]
-fn a_seed_replays() {
+fn the_same_seed_gives_the_same_run() {
     stories::replays(Plan::of);
 }

@@ -20,7 +20,7 @@ const MOVES: [Scenario; 3] = [
 ];
 
 #[test]
-fn workflows_lose_nothing_under_faults_and_end_after_them() {
+fn workflows_lose_no_writes_under_faults_and_finish_after_them() {
     SEEDS.hold(1, Plan::of);
 }
 
@@ -38,14 +38,14 @@ fn moves_lose_nothing_under_faults() {
     }
 }
 
-/// A hold once lasted through several failovers in a row.
+/// With these seeds, routers once held writes through several consecutive failovers.
 #[test]
-fn seeds_that_once_failed_hold() {
+fn seeds_that_once_failed_now_pass() {
     hold([16_388, 16_618], Plan::of);
 }
 
 #[test]
-fn the_runs_reach_the_dangerous_moments() {
+fn the_runs_cover_switches_faults_under_lock_stale_routing_and_cancellation() {
     let all = Vec::from_iter((1..=100).map(|it| tell(&Plan::of(it)).seen));
     let sum = |count: fn(&Seen) -> usize| all.iter().map(count).sum::<usize>();
     assert!(
@@ -60,7 +60,7 @@ fn the_runs_reach_the_dangerous_moments() {
 }
 
 #[test]
-fn each_broken_rule_is_noticed() {
+fn each_sabotage_is_detected_by_its_check() {
     for (sabotage, check) in [
         (Sabotage::DeletesFromOneShard, "1:"),
         (Sabotage::ReadsUnacknowledged, "1:"),

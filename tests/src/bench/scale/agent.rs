@@ -22,18 +22,18 @@ use crate::bench::{
     client::ApiEndpoint,
 };
 
-/// Agents in the field give up after a second. Here thousands share a thread and a machine, so that a late answer is mostly
-/// late here and not there.
+/// Real agents time out after a second. Here thousands share one thread and machine, so most delays are in the
+/// benchmark and not in the coordinator.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A real agent's: between two pings of a connection on which nothing comes.
+/// The interval between keep-alive pings on an idle connection, as in a real agent.
 const KEEPALIVE: Duration = Duration::from_secs(1);
-/// A real agent's: reports under way.
+/// The most reports in flight, as in a real agent.
 const OUTBOX_MAX: usize = 16;
-/// Between two attempts: of a real agent, between two rounds over the members, in the middle of its range.
+/// The pause between connection attempts: the middle of a real agent's range between two rounds over the members.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Transactions of a primary between two reports.
 const TRANSACTIONS: u64 = 10;
-/// What the members of a set have executed of servers that are no more: sets of a few years are of this length.
+/// Former servers in each GTID set, to give it the length that is typical after a few years.
 const FORMER_SERVERS: usize = 3;
 
 /// What all agents of a run share.
@@ -41,19 +41,19 @@ pub struct Fleet {
     pub members: Vec<ApiEndpoint>,
     pub tablets: usize,
     pub period: Duration,
-    /// What each tablet has written as primary.
+    /// The number of transactions that each tablet has written as primary.
     transactions: Vec<AtomicU64>,
     /// Agents whose stream is open and was answered.
     pub attached: AtomicUsize,
     /// Tablets that are an open primary.
     pub primaries: AtomicUsize,
-    /// Streams that ended after they were answered.
+    /// The number of streams that ended after they had been established.
     pub lost: AtomicU64,
     /// Attempts to open a stream that failed.
     pub refused: AtomicU64,
-    /// Orders to take part in a failover; nobody died here.
+    /// How many failover orders the agents got, although no tablet fails here.
     pub revoked: AtomicU64,
-    /// When a primary said last that it is read-only, which lets its successor's epoch be decided.
+    /// When a primary last reported that it is read-only, which allows the next epoch to be decided.
     demoted: Mutex<Option<Instant>>,
 }
 
@@ -73,7 +73,7 @@ impl Fleet {
         }
     }
 
-    /// When a primary said that it is read-only since this was asked last.
+    /// The time of the read-only report, if a primary has sent one since the last call.
     pub fn demoted(&self) -> Option<Instant> {
         self.demoted
             .lock()
@@ -87,7 +87,6 @@ impl Fleet {
     }
 }
 
-/// One agent.
 pub struct Agent {
     number: usize,
     fleet: Arc<Fleet>,
@@ -107,13 +106,13 @@ impl Agent {
         }
     }
 
-    /// Attaches to whichever member leads, for ever.
+    /// Keeps the agent attached to the current leader, forever.
     pub async fn run(mut self) {
         let mut position = self.number;
         loop {
             let member = self.fleet.members[position % self.fleet.members.len()].clone();
             let mut attached = false;
-            // Its end is counted where it matters.
+            // The error is ignored, because ended and refused streams are counted below.
             drop(self.line(&member, &mut attached).await);
             if attached {
                 self.fleet.attached.fetch_sub(1, Ordering::Relaxed);
@@ -126,7 +125,7 @@ impl Agent {
         }
     }
 
-    /// One stream, from its opening to its end.
+    /// Opens one stream to a member, and serves it until it ends.
     async fn line(&mut self, member: &ApiEndpoint, attached: &mut bool) -> anyhow::Result<()> {
         let channel = member
             .endpoint_of_agents()?
@@ -173,7 +172,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Takes a desired state over; says whether it is a new one.
+    /// Adopts the message's desired state, and returns whether it is new.
     fn obey(&mut self, message: wire::CoordinatorMessage) -> bool {
         self.cluster_id = message.cluster_id;
         let Some(desired) = message.desired else {
@@ -188,7 +187,7 @@ impl Agent {
                 self.demoted = Some(desired.generation);
                 self.fleet.note_demoted();
             }
-            // Who comes to a replica set that has a primary, or is to stop as an acker within an epoch, has no part in a failover.
+            // Not a failover: the tablet is joining a set with a primary, or must stop acknowledging within an epoch.
             Some(Goal::Revoke(_)) if [0, desired.epoch].contains(&self.epoch()) => {}
             Some(Goal::Revoke(_) | Goal::Fence(_) | Goal::Reveal(_)) => {
                 self.fleet.revoked.fetch_add(1, Ordering::Relaxed);
@@ -267,7 +266,7 @@ impl Agent {
         }
     }
 
-    /// What every tablet of the set has: replication here takes no time.
+    /// The GTID set of every tablet in the replica set; simulated replication has no lag.
     fn gtid_set(&self) -> String {
         let first = self.number - self.number % TABLETS_PER_SET;
         let former = (0..FORMER_SERVERS).map(|former| {

@@ -23,12 +23,12 @@ use vt_proto::wire::{
 
 use crate::bench::client::ApiEndpoint;
 
-/// How long news may take to reach everybody before the benchmark gives up.
+/// How long an update may take to reach all routers before the benchmark fails.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(30);
-/// The whole state of the largest topology that is planned for, with room.
+/// Enough for the full routing state of the largest planned topology, with a margin.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// What all routers look for.
+/// The replica set and epoch that all routers are waiting for.
 #[derive(Clone, Default)]
 struct Target {
     number: u64,
@@ -43,7 +43,7 @@ struct Board {
     none_missing: Notify,
 }
 
-/// Routers that watch.
+/// The simulated routers, each watching the routing state.
 pub struct Routers {
     board: Arc<Board>,
     tasks: JoinSet<anyhow::Result<()>>,
@@ -82,7 +82,7 @@ impl Routers {
         })
     }
 
-    /// From now on all look for this epoch.
+    /// Makes all routers wait for this epoch of the replica set.
     pub fn expect(&self, replica_set: &str, epoch: u64) {
         let mut target = self.board.lock();
         target.number += 1;
@@ -91,7 +91,7 @@ impl Routers {
         self.board.missing.store(self.count, Ordering::Release);
     }
 
-    /// Waits until all of them have what they look for.
+    /// Waits until all routers have received the expected epoch.
     pub async fn all(&mut self) -> anyhow::Result<Instant> {
         let all = timeout(NEWS_TIMEOUT, self.board.none_missing.notified());
         tokio::select! {
@@ -114,7 +114,7 @@ impl Board {
     }
 }
 
-/// Counts a router whose update has what is looked for; `done` is what it found last.
+/// Counts a router if its update has the expected epoch. `done` is the number of the last target that it reached.
 fn look(board: &Board, update: wire::RoutingUpdate, done: &mut u64) -> anyhow::Result<()> {
     let sets = match update.update.context("an update without contents")? {
         Update::Full(body) => wire::RoutingSnapshot::decode(body)?.replica_sets,

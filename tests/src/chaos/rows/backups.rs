@@ -83,7 +83,7 @@ pub const ROWS: &[Row] = &[
     ),
 ];
 
-/// The copy and its test restore share processors and a disk with the writers.
+/// A scenario with a backup. It allows a longer gap, since the backup and its test restore compete with the writers.
 const fn with_a_backup(
     number: &'static str,
     name: &'static str,

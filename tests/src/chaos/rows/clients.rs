@@ -17,9 +17,9 @@ use crate::chaos::{
     },
 };
 
-/// As `mysqldump` begins one: what it does would reach no replica.
+/// Statements like those that begin a `mysqldump` file. They bypass the binary log, so would reach no replica.
 const DUMP: &str = "SET @@SESSION.SQL_LOG_BIN = 0; DROP TABLE IF EXISTS acknowledged_write; CREATE TABLE acknowledged_write (id INT)";
-/// Copies of a server have this table without its rows.
+/// Creates a MyISAM table, whose rows CLONE does not copy.
 const UNCOPIED: &[&str] = &[
     "CREATE TABLE IF NOT EXISTS commerce.uncopied (id INT) ENGINE = MyISAM",
     "INSERT INTO commerce.uncopied VALUES (1)",
@@ -62,7 +62,7 @@ pub const ROWS: &[Row] = &[
     )
     .epochs(0, 1)
     .any_gap()
-    // A soak does the last step to whoever is there.
+    // Not for soak tests: with other faults, the last step could run on any tablet.
     .weight(0),
     row(
         "76",
@@ -161,6 +161,6 @@ pub const ROWS: &[Row] = &[
             Moves,
         ],
     )
-    // Twice this is still well below the applier's limit outside a failover.
+    // Even twice this gap is well below the applier's lock wait limit outside a failover.
     .moves(1_500),
 ];

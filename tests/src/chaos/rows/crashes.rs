@@ -141,7 +141,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .swept(STEPS_MS)
-    // Where both die at once, too few answer, and the primary starts again in place.
+    // If both die at once, too few tablets answer for a failover, and the same primary restarts.
     .epochs(0, 3)
     .gap(6_000),
     row(
@@ -173,7 +173,7 @@ pub const ROWS: &[Row] = &[
         ],
     )
     .leader(Second)
-    // It opens when one of the two others is back and acknowledges.
+    // The new primary opens once one of the other two tablets is back and acknowledges.
     .moves(5_000),
     row(
         "33",

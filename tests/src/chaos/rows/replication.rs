@@ -14,14 +14,14 @@ use crate::chaos::{
 };
 use nix::sys::signal::Signal::SIGKILL;
 
-/// A transaction of a server that is no primary. One that another fault has made primary by then writes nothing: it may.
+/// Writes an errant transaction on a replica. It writes nothing if another fault has made that server the primary.
 pub(super) const ERRANT: &[&str] = &[
     "SET GLOBAL super_read_only = 0",
     "INSERT INTO commerce.acknowledged_write SELECT 1152921504606846976, 'errant' \
      FROM performance_schema.replication_connection_status WHERE channel_name = '' AND service_state <> 'OFF'",
 ];
 
-/// Whoever waits is told OK for what nobody has acknowledged, and if that host is lost as well so is the write: a soak plays nothing beside it.
+/// Waiting commits then return OK unacknowledged, and are lost if the host is. So a soak test runs this scenario alone.
 const SEMI_SYNC_OFF: &[&str] = &["SET GLOBAL rpl_semi_sync_source_enabled = 0"];
 
 pub const ROWS: &[Row] = &[
@@ -111,11 +111,11 @@ pub const ROWS: &[Row] = &[
             Writes,
         ],
     )
-    // The last write may have been acknowledged by this one alone, and it cannot apply it: then only the primary has it.
+    // The last write may be acknowledged only by the replica that cannot apply it; then only the primary has it.
     .epochs(0, 1)
     .gap(3_000)
-    // Nobody can know of the row that is missing until a write meets it: a fault that keeps that write from the replica
-    // leaves it different for good. The copy that heals it is made once in ten minutes.
+    // The missing row is noticed only when a write touches it, so a fault that keeps that write from the replica leaves
+    // it diverged forever. The clone that repairs it runs at most once in ten minutes.
     .alone()
     .once(),
     row(
@@ -346,7 +346,7 @@ pub const ROWS: &[Row] = &[
             ),
             CutData(Primary, Replicas),
             CutData(Replicas, Primary),
-            // Among other faults it may be acknowledged after all: not of the table with the clients' writes.
+            // With overlapping faults the TRUNCATE may still be acknowledged, so it must not use the writers' table.
             Begin(Primary, &["TRUNCATE TABLE commerce.emptied"]),
             Pause(500),
             Isolate(Primary),

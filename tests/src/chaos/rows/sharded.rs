@@ -12,7 +12,7 @@ use crate::chaos::{
     },
 };
 
-// The bounds are wider than those of rows 1 and 7: twice as many servers share the CPUs.
+// The bounds are wider than those of scenarios 1 and 7: twice as many servers share the CPUs.
 pub const ROWS: &[Row] = &[
     row(
         "83",

@@ -105,7 +105,7 @@ async fn read_everywhere(bed: &Bed) -> anyhow::Result<Rows> {
     Ok(rows)
 }
 
-/// Keys and ids, sorted.
+/// Reads the sharding keys and ids, sorted.
 async fn select(conn: &mut Conn, from: &str) -> anyhow::Result<Vec<(u64, u64)>> {
     let query = format!("SELECT shard_key, id FROM {from}");
     let mut rows: Vec<(u64, u64)> = conn.query(query).await?;

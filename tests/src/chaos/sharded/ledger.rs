@@ -7,7 +7,7 @@ use std::{
 
 use crate::chaos::Set;
 
-/// Violations that are listed one by one.
+/// How many violations are listed individually.
 const SHOWN: usize = 5;
 
 /// The stored rows, by replica set and id.
@@ -17,7 +17,7 @@ pub type Rows = BTreeSet<(Set, u64)>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     Acknowledged,
-    /// It certainly did not commit.
+    /// The write certainly did not commit.
     Refused,
     /// Error 9014.
     PartlyCommitted,
@@ -25,7 +25,7 @@ pub enum Answer {
     Unknown,
 }
 
-/// One row on each of `sets`, all with the same id.
+/// A write that inserts one row on each of `sets`, all with the same id.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub id: u64,
@@ -34,7 +34,7 @@ pub struct Write {
     pub ended: Instant,
 }
 
-/// Where the rows contradict the answers, in one sentence each.
+/// Describes each contradiction between the stored rows and the clients' responses in one sentence.
 pub fn violations(writes: &[Write], rows: &Rows) -> Vec<String> {
     let mut unexplained = rows.clone();
     let mut wrong = Vec::new();
@@ -84,7 +84,7 @@ mod tests {
     const BOTH: &[Set] = &[Set::Main, Set::Second];
 
     #[test]
-    fn half_a_pair_needs_error_9014_or_an_unknown_outcome() {
+    fn a_half_committed_write_is_allowed_only_after_error_9014_or_an_unknown_outcome() {
         // Whether no row, one row and both rows are allowed.
         for (answer, allowed) in [
             (Answer::Acknowledged, [false, false, true]),

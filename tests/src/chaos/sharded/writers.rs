@@ -31,13 +31,13 @@ const WRITERS: [&[Set]; 6] = [
 ];
 /// Longer than a router holds a statement, so that its error is seen.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
-/// After each write: six servers share the CPUs.
+/// The pause after each write, because six servers share the CPUs.
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
-/// Before a new connection, and between two looks at the ledger.
+/// The pause before reconnecting, and between two checks of the ledger.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Acknowledged writes of each kind that show that writes go on.
+/// This many acknowledged writes of each kind show that writing has resumed.
 const PROGRESS: usize = 10;
-/// Error messages that are kept.
+/// The most error messages that are kept.
 const ERRORS_MAX: usize = 20;
 const OUTCOME_UNKNOWN: u16 = 9001;
 const PARTLY_COMMITTED: u16 = 9014;
@@ -91,7 +91,7 @@ impl Shared {
     }
 }
 
-/// What an error says about the write, and its message.
+/// The outcome that an error implies for the write, and the error's message.
 type Failure = (Answer, String);
 
 /// Running writers. They end when this is dropped.
@@ -101,7 +101,7 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Expects an empty table.
+    /// Starts the writers. The table must be empty.
     pub fn start(router: &Login) -> Self {
         let shared = Arc::new(Shared::default());
         let mut tasks = JoinSet::new();
@@ -125,7 +125,7 @@ impl Writers {
         Ok(())
     }
 
-    /// Lets every writer end its attempt.
+    /// Stops the writers after their current attempts, and returns the history.
     pub async fn finish(mut self) -> anyhow::Result<History> {
         self.shared.stop.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
@@ -166,7 +166,7 @@ async fn write(conn: &mut Conn, id: u64, sets: &[Set]) -> Result<(), Failure> {
     if let [set] = sets {
         return execute(conn, insert(*set, id)).await;
     }
-    // Without a COMMIT nothing may stay, whatever the error says.
+    // No COMMIT was sent, so the write counts as refused whatever the error is.
     let refused = |(_, error): Failure| (Answer::Refused, error);
     execute(conn, "BEGIN".to_owned()).await.map_err(refused)?;
     for set in sets {

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{Done, Stage};
 
-/// A store with a proven backup.
+/// Ensures that there is a store with a verified backup, and returns its folder.
 async fn store(stage: &Stage) -> anyhow::Result<PathBuf> {
     let folder = stage.cluster.dir().join("store");
     if !folder.exists() {
@@ -24,7 +24,7 @@ async fn store(stage: &Stage) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// The leader looks into the store every ten minutes, and whenever the rules change.
+/// Makes the leader scan the store now, by changing the retention rules. Otherwise it does so every ten minutes.
 async fn look_now(stage: &Stage, weeks: u32) -> Done {
     stage
         .vtctl(&format!("backup schedule main --keep-weekly {weeks}"))
@@ -56,7 +56,7 @@ pub async fn store_away(stage: &mut Stage) -> Done {
 
 pub async fn segments_removed(stage: &mut Stage) -> Done {
     let folder = store(stage).await?;
-    // Only segments after the newest backup count. One is closed each second, as long as an application writes.
+    // Only binlog segments after the newest backup count. One is closed each second while an application writes.
     for _ in 0..8 {
         stage.sql("INSERT INTO t VALUES ()").await?;
         sleep(Duration::from_secs(1)).await;

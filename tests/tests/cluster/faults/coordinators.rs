@@ -19,7 +19,7 @@ const LAST: &str = "coordinator-3";
 const SLOW_WRITES: usize = 12;
 const STALL: Duration = Duration::from_secs(3);
 
-/// The last one, which does not lead from now on.
+/// Transfers leadership to coordinator 1, and returns the last coordinator, which is then a follower.
 async fn follower(stage: &Stage) -> anyhow::Result<Process> {
     stage.vtctl("coordinator transfer --to 1").await?;
     Ok(stage.before.processes[2].clone())
@@ -47,7 +47,7 @@ pub async fn starved(stage: &mut Stage) -> Done {
     stage.is_told().await
 }
 
-/// The last coordinator follows, and has a filesystem of its own.
+/// Makes the last coordinator a follower, and gives it a filesystem of its own.
 async fn on_own_disk(stage: &mut Stage) -> Done {
     let pid = follower(stage).await?.pid;
     if stage.cluster.disk(LAST).is_err() {
@@ -64,7 +64,7 @@ pub async fn disk_stalled(stage: &mut Stage) -> Done {
     stage.is_told().await
 }
 
-/// Write after write has to wait for the disk.
+/// Makes several consecutive writes of a coordinator wait for its disk.
 pub async fn disk_slow(stage: &mut Stage) -> Done {
     on_own_disk(stage).await?;
     for _ in 0..SLOW_WRITES {
@@ -76,7 +76,7 @@ pub async fn disk_slow(stage: &mut Stage) -> Done {
     stage.is_told().await
 }
 
-/// A monitor that takes the port for one of plain HTTP, and keeps asking.
+/// Simulates a monitoring client that keeps sending plain HTTP to the TLS port.
 pub async fn client_without_tls(stage: &mut Stage) -> Done {
     let address = follower(stage).await?.serves;
     let asking = async {

@@ -20,7 +20,7 @@ fn switch_off(stage: &Stage, alias: &str) -> Done {
         .try_for_each(kill_now)
 }
 
-/// Its mysqld serves on, so nobody is woken.
+/// The primary's mysqld keeps serving, so no alert pages.
 pub async fn agent_of_the_primary_gone(stage: &mut Stage) -> Done {
     kill_now(stage.agent(&stage.primary()).pid)?;
     stage.is_told().await
@@ -47,7 +47,7 @@ pub async fn primary_gone_during_a_hold(stage: &mut Stage) -> Done {
     told
 }
 
-/// The failover must hear a replica whose agent stands still for a while.
+/// The failover has to wait for a replica whose agent is paused for a while.
 pub async fn slow_failover(stage: &mut Stage) -> Done {
     let agent = stage.agent(&stage.replica()).pid;
     signal(agent, Signal::SIGSTOP)?;
@@ -82,7 +82,7 @@ pub async fn disk_frozen(stage: &mut Stage) -> Done {
     stage.is_told().await
 }
 
-/// The agent of a replica starts anew in a mount namespace of its own, after `script`. `$0` is a file for the script's use.
+/// Restarts a replica's agent in its own mount namespace, after running `script`. `$0` is the script's scratch file.
 async fn with_agent_after(
     stage: &mut Stage,
     script: &str,
@@ -109,7 +109,7 @@ pub async fn clock_ahead(stage: &mut Stage) -> Done {
     with_agent_after(stage, &script, |_| Ok(())).await
 }
 
-/// As a container is told of its memory. The real memory is left alone.
+/// Fakes low memory and swap in /proc, as a container would. The real memory is not affected.
 pub async fn little_memory_and_swap(stage: &mut Stage) -> Done {
     let script = r#"printf 'MemTotal: 8000000 kB\nMemAvailable: 90000 kB\nSwapTotal: 1000000 kB\n' >"$0"
         echo 60 >"$0.swappiness"

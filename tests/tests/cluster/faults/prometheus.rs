@@ -35,7 +35,7 @@ pub fn rules() -> std::io::Result<String> {
     fs::read_to_string(root().join("docs/alerts.yml"))
 }
 
-/// So many scrapes outlast the `for` of these alerts, and of all that page.
+/// The number of scrapes that outlasts the `for` of these alerts, and of all paging alerts.
 fn repeats(alerts: &str) -> anyhow::Result<usize> {
     let mut longest_s = 0;
     for rule in rules()?.split("- alert: ").skip(1) {
@@ -84,7 +84,7 @@ impl Prometheus {
         })
     }
 
-    /// After the next scrape: whether all these alerts fire, and no other one that pages has ever fired.
+    /// Checks, after the next scrape, that all these alerts fire and that no other paging alert has ever fired.
     pub async fn fires(&mut self, alerts: &str) -> Done {
         self.scrapes.mark_unchanged();
         self.scrapes.changed().await?;
@@ -130,7 +130,7 @@ impl Prometheus {
         Ok(())
     }
 
-    /// As promtool reads them. Its time begins at 0, and so do counters: what earlier faults have counted is taken off.
+    /// Formats a series for promtool. Time and counters start at 0, so the counts of earlier faults are subtracted.
     fn values(&self, series: &str, scrapes: &[Scrape]) -> String {
         let name = series.split('{').next().unwrap_or_default();
         let is_counter = ["_total", "_sum", "_count", "_bucket"]
@@ -147,7 +147,7 @@ impl Prometheus {
                 (value - self.began_s).to_string()
             }
             Some(value) => {
-                // The program has started anew.
+                // A counter that has decreased means that the program has restarted.
                 before = if *value < before { 0.0 } else { before };
                 (value - before).to_string()
             }

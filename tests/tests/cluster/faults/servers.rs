@@ -15,10 +15,10 @@ use super::{Done, Stage};
 use crate::{ASK_AGAIN, failed_over, failover::hand_over, lost_rows::lose_and_return};
 
 const WRITE: &str = "INSERT INTO t VALUES ()";
-/// The applier of a replica waits for it.
+/// A lock that blocks a replica's applier.
 const LOCK: &str = "LOCK TABLES t READ";
 
-/// Nobody is woken by it.
+/// Planned maintenance must not page anyone.
 pub async fn planned_work(stage: &mut Stage) -> Done {
     hand_over(&stage.cluster).await?;
     stage.settle().await?;
@@ -67,7 +67,7 @@ pub async fn lag(stage: &mut Stage) -> Done {
     stage.is_told().await
 }
 
-/// Its connection to the primary is dropped, and so are all new ones.
+/// Drops the packets of a replica's connection to the primary, and of all new ones.
 pub async fn replica_cut_off(stage: &mut Stage) -> Done {
     let (primary, dumps) = (
         stage.primary(),
@@ -139,7 +139,7 @@ pub async fn primary_dies_again_and_again(stage: &mut Stage) -> Done {
 }
 
 pub async fn unacknowledged_writes(stage: &mut Stage) -> Done {
-    // The test that reads these writes stops all agents for a while; here only the outcome counts.
+    // This helper of `lost_rows` pauses all agents for a while, so discard the scrapes from that time.
     lose_and_return(&stage.cluster).await?;
     stage.begin_anew().await?;
     stage.is_told().await

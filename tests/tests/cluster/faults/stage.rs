@@ -15,7 +15,7 @@ use vt_tests::cluster::{
 use super::{Done, Fault, prometheus::Prometheus};
 use crate::{KEYSPACE, primary};
 
-/// More than the 5 GB below which a disk is soon full.
+/// More than the 5 GB of free space below which a disk is reported as nearly full.
 const DISK_BYTES: u64 = 6 << 30;
 
 #[derive(Debug, Deserialize)]
@@ -59,13 +59,13 @@ impl Stage {
         Ok(())
     }
 
-    /// Forgets what was scraped so far.
+    /// Discards the scrapes so far.
     pub async fn begin_anew(&mut self) -> Done {
         let (fault, _) = self.fault.take().context("a fault")?;
         self.begin(fault).await
     }
 
-    /// Waits until the cluster is whole, with two ackers, and takes that as the state before the fault.
+    /// Waits until the cluster is healthy, with two ackers, and records that as the state before the fault.
     pub async fn settle(&mut self) -> Done {
         let is_whole = |it: &Overview| {
             it.is_whole()
@@ -78,7 +78,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until the findings and the alerts are those of the fault.
+    /// Waits until the fault's expected findings are reported and its expected alerts fire.
     pub async fn is_told(&mut self) -> Done {
         let (fault, prometheus) = self.fault.as_mut().context("a fault")?;
         for id in fault.findings.split_whitespace() {
@@ -93,7 +93,7 @@ impl Stage {
                 println!("     {id}: {}. {}.", it.sentence, it.next_step);
             }
         }
-        // Twice, since a state that is only passing would be repeated as well.
+        // Check twice in a row, because repeating the last scrape would also prolong a transient state.
         let (began, mut right) = (Instant::now(), 0);
         while right < 2 {
             match prometheus.fires(fault.alerts).await {
@@ -105,7 +105,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Lets everything run again, and waits until nobody is needed.
+    /// Repairs the fault, and waits until no finding is more severe than a note.
     pub async fn mend(&mut self) -> Done {
         self.fault = None;
         for disk in self.cluster.disks() {
@@ -118,7 +118,7 @@ impl Stage {
             .iter()
             .flat_map(|it| [it.pid, it.mysqld_pid])
         {
-            // Many have ended.
+            // Errors are ignored, because many of these processes have exited.
             drop(signal(pid, Signal::SIGCONT));
         }
         self.cluster.heal().await?;
@@ -130,7 +130,7 @@ impl Stage {
         self.cluster.vtctl(&Vec::from_iter(line.split(' '))).await
     }
 
-    /// Through a router.
+    /// Runs SQL through a router.
     pub async fn sql(&self, text: &str) -> Done {
         self.cluster
             .vtctl(&["sql", "--keyspace", KEYSPACE, "-e", text])
@@ -138,7 +138,7 @@ impl Stage {
             .map(drop)
     }
 
-    /// At the mysqld of a tablet. Locks last as long as the connection that it returns.
+    /// Runs SQL directly on a tablet's mysqld. Locks last as long as the returned connection.
     pub async fn at(&self, alias: &str, text: &str) -> anyhow::Result<Conn> {
         let mut connection = Conn::new(self.cluster.admin(alias, KEYSPACE)?).await?;
         connection.query_drop(text).await?;

@@ -82,7 +82,7 @@ impl StreamClient {
         Self::start(cluster, Self::dump(login, have, more)?)
     }
 
-    /// It writes into a pipe that nobody empties, and so stops reading.
+    /// Starts a client whose output goes to a pipe that is never read, so that it stops reading the stream.
     pub fn stuck(login: &Login, have: &str) -> anyhow::Result<Child> {
         let mut command = Self::dump(login, have, "--stop-never")?;
         Ok(command
@@ -104,7 +104,7 @@ impl StreamClient {
         Self::start(cluster, command)
     }
 
-    /// Its last words, once it has ended.
+    /// The client's stderr, once it has exited.
     pub fn ended(&mut self) -> anyhow::Result<Option<String>> {
         let errors = self.output.with_extension("errors");
         Ok(self
@@ -114,14 +114,14 @@ impl StreamClient {
             .transpose()?)
     }
 
-    /// Whole lines only.
+    /// The client's output so far, without an incomplete last line.
     pub fn text(&self) -> anyhow::Result<String> {
         let mut text = String::from_utf8_lossy(&fs::read(&self.output)?).into_owned();
         text.truncate(text.rfind('\n').unwrap_or(0));
         Ok(text)
     }
 
-    /// The writers' rows, in the order in which they came.
+    /// The ids of the writers' rows, in the order in which they arrived.
     pub fn ids(&self) -> anyhow::Result<Vec<u64>> {
         let text = self.text()?;
         let of_mysqlbinlog = text
@@ -143,7 +143,7 @@ impl StreamClient {
     }
 }
 
-/// A mysqld that knows nothing of Vitrail, as a replica of a router.
+/// A plain mysqld outside Vitrail that replicates from a router.
 pub struct Plain {
     _server: Mysqld,
     session: Conn,
@@ -175,7 +175,7 @@ impl Plain {
         Ok(self.session.query_drop(sql).await?)
     }
 
-    /// Waits until it has the rows that the router shows.
+    /// Waits until this replica has the same rows as the router returns.
     pub async fn equals(&mut self, login: &Login) -> anyhow::Result<()> {
         let sums = "SELECT COUNT(*), BIT_XOR(CRC32(CONCAT(id, payload))), (SELECT BIT_XOR(CRC32(filler)) FROM commerce.large) \
             FROM commerce.acknowledged_write";

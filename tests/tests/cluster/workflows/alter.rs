@@ -177,7 +177,7 @@ pub async fn no_snapshot_sees_half_a_copy(shop: &Shop<'_>) -> anyhow::Result<()>
     shop.has_schemas(1).await
 }
 
-/// What migration tools and users of Vitess send.
+/// Tests starting workflows with the SQL that migration tools and Vitess users send.
 pub async fn sql_starts_workflows(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.vtctl("keyspace set commerce --ddl-strategy online")
         .await?;
@@ -239,7 +239,7 @@ pub async fn sql_starts_workflows(shop: &Shop<'_>) -> anyhow::Result<()> {
     shop.has_schemas(1).await
 }
 
-/// Keys and values of every type, XA, and what bypasses the engine.
+/// Tests that the engine follows the binary log for all key and value types and for XA, and changes that bypass it.
 pub async fn what_the_log_shows_is_followed(shop: &Shop<'_>) -> anyhow::Result<()> {
     let login = &shop.routers[0];
     apply(shop, "--postpone", "ALTER TABLE keyed MODIFY n BIGINT").await?;
@@ -374,7 +374,7 @@ pub async fn survives_faults_and_reverts(shop: &Shop<'_>) -> anyhow::Result<()> 
         kept > Some(0),
         "a column that only one side has was not kept"
     );
-    // A further change ends the way back.
+    // After a further schema change, the previous one can no longer be switched back.
     apply(shop, "", "ALTER TABLE item ALTER fresh SET DEFAULT 9").await?;
     shop.wait_for(ITEM, "completed").await?;
     load.finish(&shop.routers[0], KEYSPACE).await?;

@@ -27,18 +27,18 @@ const TABLES: [&str; 3] = [
 ];
 const DUPLICATE: u16 = 1062;
 const DEADLOCK: u16 = 1213;
-/// Rows that change all the time, in the first and the last chunk.
+/// The number of frequently changed rows in the first and in the last chunk.
 const HOT_ROWS: u64 = 12;
-/// The copy waits for replicas that are behind, so writers that take all CPU time of a small machine hold it up.
+/// Writers pause so as not to use all CPU of a small machine: replicas would lag, and the copy waits for them.
 const TRANSACTION_PAUSE: Duration = Duration::from_millis(20);
 const LEDGER_PAUSE: Duration = Duration::from_millis(40);
 
 /// Just enough for ALTER TABLE to count a table as large.
 pub const LARGE: u64 = 21_000;
-/// Enough for several chunks.
+/// Enough rows for several chunks.
 pub const SMALL: u64 = 5_000;
 
-/// The rows of the table `item`: `VT_WORKFLOW_ROWS`, or `usual`.
+/// The number of rows in the table `item`: `VT_WORKFLOW_ROWS`, or else `usual`.
 pub fn rows(usual: u64) -> u64 {
     let given = std::env::var("VT_WORKFLOW_ROWS").ok();
     given.and_then(|it| it.parse().ok()).unwrap_or(usual)
@@ -115,7 +115,7 @@ pub async fn touch_all(login: &Login, keyspace: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One transaction, in which `$` stands for the keyspace.
+/// The statements of one random transaction, in which `$` stands for the keyspace.
 fn change(dice: &mut StdRng, rows: u64) -> Vec<String> {
     let mut id = || match dice.random_range(0..4) {
         0 => dice.random_range(1..=HOT_ROWS),
@@ -148,7 +148,7 @@ fn change(dice: &mut StdRng, rows: u64) -> Vec<String> {
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
-    /// Errors of a failover are expected.
+    /// Set while errors caused by a failover are expected.
     is_failing: AtomicBool,
     commits: AtomicU64,
     /// The owner and serial number of each acknowledged row of `ledger`, with its id.
@@ -198,7 +198,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Outside transactions and with statements that were prepared once, no error at all is expected.
+    /// Writes and reads `ledger` outside transactions, with statements prepared once. No error at all is expected.
     async fn run_ledger(&self, mut session: Conn, writer: u64) -> anyhow::Result<()> {
         let insert = session
             .prep("INSERT INTO ledger (owner, serial) VALUES (?, ?)")

@@ -44,7 +44,7 @@ async fn shard(shop: &Shop<'_>, vschema: &Value, flags: &str) -> anyhow::Result<
     shop.vtctl(line.trim()).await
 }
 
-/// A recording has no values, and leads to a vschema that a workflow accepts.
+/// Checks that a query recording contains no literal values, and leads to a vschema that a workflow accepts.
 pub async fn keys_are_suggested(shop: &Shop<'_>) -> anyhow::Result<()> {
     let (load, file) = (
         shop.cluster.dir().join("shop.load"),
@@ -171,7 +171,7 @@ async fn found_rows_survive(shop: &Shop<'_>, command: &str) -> anyhow::Result<()
     Ok(())
 }
 
-/// Most rows and every lookup entry change, and the number of shards stays.
+/// Reshards with another vindex: most rows and every lookup entry change, but the number of shards does not.
 pub async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Result<()> {
     let mut vschema = vschema();
     vschema["vindexes"]["other"] = json!({"type": "xxhash"});
@@ -191,7 +191,7 @@ pub async fn keys_change(shop: &Shop<'_>, load: &mut load::Load) -> anyhow::Resu
     Ok(())
 }
 
-/// Returns the application, which still writes.
+/// Shards the keyspace under faults and switches back. Returns the load, which is still writing.
 pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load::Load> {
     let (login, mut load) = (&shop.routers[0], shop.load().await?);
     shard(shop, &vschema(), "--no-wait").await?;
@@ -229,7 +229,7 @@ pub async fn survives_faults_and_returns(shop: &Shop<'_>) -> anyhow::Result<load
             .is_some_and(|it| it.contains("a workflow switched"))
             && !reader.text()?.contains("commerce$")
     );
-    // What a router with the old routing would send.
+    // This is the statement that a router with the old routing would send.
     fails(
         shop.admin()
             .await?

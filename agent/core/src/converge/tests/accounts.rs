@@ -22,7 +22,7 @@ fn lock_out(uids: &[u32]) -> Action {
     }
 }
 
-/// The primary of 101 and 102, told to refuse these.
+/// The goal for the primary of tablets 101 and 102, with the tablets in `uids` locked out.
 fn refusing(uids: &[u32]) -> Goal {
     let mut goal = primary_goal();
     if let Goal::Primary { locked_out, .. } = &mut goal {
@@ -47,7 +47,7 @@ impl Host {
 }
 
 #[test]
-fn every_tablet_makes_the_accounts_of_the_others_once_in_a_life_of_mysqld() {
+fn every_tablet_creates_the_other_tablets_accounts_once_per_mysqld_run() {
     for goal in [Goal::Standby, replica_goal(), primary_goal()] {
         let mut host = match goal {
             Goal::Primary { .. } => Host::primary(),
@@ -59,7 +59,7 @@ fn every_tablet_makes_the_accounts_of_the_others_once_in_a_life_of_mysqld() {
         }
         host.desired.replicas = accounts(&[101, 102]);
         check("at first", &Do(settle(&[101, 102])), &host);
-        // Whatever holds them up holds up nothing else.
+        // A failure to create the accounts does not block other steps.
         host.fails(&settle(&[101, 102]));
         check("not at once again", &Rest, &host);
         host.now_ms += 200;
@@ -73,9 +73,9 @@ fn every_tablet_makes_the_accounts_of_the_others_once_in_a_life_of_mysqld() {
     }
 }
 
-/// Or a tablet that was deleted would acknowledge what no other has, and nobody would ask it.
+/// Otherwise a deleted tablet could be the only one to acknowledge a write, and a failover would not ask it.
 #[test]
-fn no_epoch_opens_before_the_accounts_are_settled() {
+fn a_primary_does_not_open_before_its_replication_accounts_are_updated() {
     let mut host = primary();
     host.order(5, primary_goal());
     host.desired.replicas = accounts(&[101, 102]);
@@ -93,7 +93,7 @@ fn no_epoch_opens_before_the_accounts_are_settled() {
 }
 
 #[test]
-fn a_lock_out_is_claimed_behind_an_order_on_disk_and_in_the_life_that_it_was_seen_in() {
+fn a_lock_out_is_claimed_only_after_it_is_persisted_and_only_in_the_same_mysqld_run() {
     let mut host = primary();
     host.desired.generation = Generation(21);
     host.desired.goal = refusing(&[102]);
@@ -123,9 +123,9 @@ fn a_lock_out_is_claimed_behind_an_order_on_disk_and_in_the_life_that_it_was_see
     assert_eq!(host.claims().locked_out, None);
 }
 
-/// What was ordered before, and may yet be carried out, takes a claim away.
+/// An earlier unlock that failed may still take effect, so the lock-out can no longer be claimed.
 #[test]
-fn an_account_that_may_have_been_opened_is_locked_anew() {
+fn an_account_that_may_have_been_unlocked_is_locked_again() {
     let mut host = primary();
     host.order(4, refusing(&[102]));
     for action in [settle(&[101]), lock_out(&[102])] {
@@ -147,7 +147,7 @@ fn an_account_that_may_have_been_opened_is_locked_anew() {
 }
 
 #[test]
-fn a_channel_with_another_account_gets_its_own_before_it_connects() {
+fn a_channel_using_another_tablets_account_is_reconfigured_before_it_connects() {
     let mut host = Host::replica();
     host.channel().own_account = false;
     check("running", &Do(Action::StopIoThread), &host);

@@ -26,7 +26,7 @@ fn step(host: &Host) -> NextStep {
     )
 }
 
-/// `why` is part of the text; empty where nothing is awaited.
+/// Checks each case. Its `why` is a substring of the expected `blocked` message, or empty if there is none.
 fn check_all(cases: Vec<Case>) {
     for (name, start, change, action, why) in cases {
         let mut host = start();
@@ -45,7 +45,7 @@ fn check_all(cases: Vec<Case>) {
 }
 
 #[test]
-fn a_replica_goes_on_towards_its_source() {
+fn without_a_coordinator_a_replica_resumes_replicating_from_its_source() {
     check_all(vec![
         ("all is well", Host::replica, |_| {}, None, ""),
         (
@@ -94,7 +94,7 @@ fn a_replica_goes_on_towards_its_source() {
 }
 
 #[test]
-fn a_replica_is_not_unfenced_or_moved() {
+fn without_a_coordinator_a_replica_is_not_unfenced_or_repointed() {
     check_all(vec![
         (
             "fenced and down",
@@ -142,7 +142,7 @@ fn a_replica_is_not_unfenced_or_moved() {
 }
 
 #[test]
-fn a_replica_is_not_made_anew() {
+fn without_a_coordinator_a_replicas_data_are_not_recreated() {
     check_all(vec![
         (
             "its data directory is gone",
@@ -191,7 +191,7 @@ fn a_replica_is_not_made_anew() {
 }
 
 #[test]
-fn nothing_that_runs_well_is_stopped() {
+fn without_a_coordinator_working_replication_is_not_stopped() {
     check_all(vec![
         (
             "it acknowledges, the kept order does not ask for it",
@@ -242,7 +242,7 @@ fn nothing_that_runs_well_is_stopped() {
 }
 
 #[test]
-fn a_primary_goes_on_and_never_opens() {
+fn without_a_coordinator_an_open_primary_stays_open_but_a_closed_one_is_not_opened() {
     check_all(vec![
         ("open since before", Host::primary, |_| {}, None, ""),
         (
@@ -309,7 +309,7 @@ fn a_primary_goes_on_and_never_opens() {
 }
 
 #[test]
-fn a_step_on_the_way_is_not_continued() {
+fn without_a_coordinator_transitional_goals_are_not_resumed() {
     for goal in [
         Goal::Standby,
         Goal::Demote { grace_ms: 0 },
@@ -336,7 +336,7 @@ fn a_step_on_the_way_is_not_continued() {
 }
 
 #[test]
-fn a_coordinator_has_the_first_word() {
+fn the_agent_waits_for_a_coordinator_before_using_the_saved_desired_state() {
     let mut host = Host::replica();
     host.down();
     host.memory.goal_since = Some((Generation(20), host.now_ms));
@@ -346,7 +346,7 @@ fn a_coordinator_has_the_first_word() {
 }
 
 #[test]
-fn a_killed_replica_is_back_without_a_coordinator() {
+fn a_killed_replica_restarts_without_a_coordinator() {
     let mut host = Host::replica();
     host.down();
     host.now_ms += PATIENCE_MS;
@@ -355,7 +355,7 @@ fn a_killed_replica_is_back_without_a_coordinator() {
         names.push(action.name());
         host.carry_out(&action);
         if action == Action::StartMysqld {
-            // The channel stands in mysqld's own tables.
+            // The channel survives the restart, because mysqld stores it in its own tables.
             let mut stopped = channel(2);
             stopped.io = ThreadState::Off;
             stopped.sql = ThreadState::Off;
@@ -375,7 +375,7 @@ fn a_killed_replica_is_back_without_a_coordinator() {
 }
 
 #[test]
-fn only_what_was_followed_last_is_recalled() {
+fn a_saved_desired_state_is_resumed_only_if_it_was_the_last_one_followed() {
     let host = Host::replica();
     let tablet = Tablet {
         alias: "zone1-100".parse().unwrap(),
@@ -439,7 +439,7 @@ fn only_what_was_followed_last_is_recalled() {
 }
 
 #[test]
-fn an_order_is_kept_once_nothing_is_to_do() {
+fn the_desired_state_is_saved_once_no_other_action_is_due() {
     let keep = Some(Action::KeepOrder {
         generation: Generation(20),
     });

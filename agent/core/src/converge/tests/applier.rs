@@ -4,7 +4,7 @@ use super::*;
 use crate::locks::Applier;
 
 #[test]
-fn the_applier_waits_for_no_client_while_writers_wait_for_it() {
+fn the_applier_has_no_lock_wait_allowance_during_a_failover_or_switchover() {
     let mut candidate = replica_goal();
     if let Goal::Replica { candidacy, .. } = &mut candidate {
         *candidacy = Candidacy::Awaited;

@@ -28,9 +28,9 @@ fn refused(h: &mut Host) {
     h.memory.io_fatal_since_ms = Some(h.now_ms - 10_000);
 }
 
-/// What it acknowledged may be nowhere else; and where its acknowledgement is missing, commits wait for it, and the copy for them.
+/// An acker may hold the only copy of a write. Also, commits would wait for it, and the clone would wait for them.
 #[test]
-fn an_acker_is_not_copied() {
+fn an_acker_is_not_cloned() {
     check_all(vec![
         (
             "refused for good",
@@ -59,9 +59,9 @@ fn an_acker_is_not_copied() {
     ]);
 }
 
-/// Its answer counts for nothing, so that the copy takes nothing away; and without it a set of two would never acknowledge again.
+/// Failovers already ignore this acker, so a clone loses nothing. Without it, a set of two never acknowledges again.
 #[test]
-fn an_acker_that_has_lost_its_data_is_copied() {
+fn an_acker_that_has_lost_its_data_is_cloned() {
     let mut host = Host::replica();
     refused(&mut host);
     host.now_ms += 60_000;
@@ -83,7 +83,7 @@ fn an_acker_that_has_lost_its_data_is_copied() {
 }
 
 #[test]
-fn a_copy_is_written_down_before_anything_is_replaced() {
+fn a_clone_is_recorded_on_disk_before_any_data_are_replaced() {
     check_all(vec![
         (
             "refused for good",
@@ -137,9 +137,9 @@ fn a_copy_is_written_down_before_anything_is_replaced() {
     ]);
 }
 
-/// Opening and closing the server for each try takes away what the failure of an action is remembered by.
+/// Each attempt opens and closes the server, and those successful actions clear the usual record of a failure.
 #[test]
-fn a_copy_that_failed_is_not_tried_again_at_once() {
+fn a_failed_clone_is_not_retried_immediately() {
     let mut host = Host::replica();
     host.persisted.apply(&begins("some"));
     host.channel().io = ThreadState::Off;

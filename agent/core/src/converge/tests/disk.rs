@@ -10,7 +10,7 @@ use super::{
     *,
 };
 
-/// A newer epoch fences this primary, and nothing of that is written down yet.
+/// A primary that a newer epoch tells to fence itself, and that has not persisted this yet.
 fn to_be_fenced() -> Host {
     let mut host = Host::primary();
     host.order(5, Goal::Fence);
@@ -35,7 +35,7 @@ fn promise() -> Action {
 }
 
 #[test]
-fn a_fence_does_not_wait_for_a_disk() {
+fn fencing_kills_mysqld_first_if_the_disk_is_not_writable() {
     check_all(vec![
         (
             "a healthy disk is written to first",
@@ -102,7 +102,7 @@ fn a_replica_that_hangs_for_long_is_killed() {
 }
 
 #[test]
-fn what_hangs_is_killed_and_what_is_down_waits() {
+fn fencing_kills_a_hanging_mysqld_and_persists_the_fence_once_it_is_down() {
     check_all(vec![
         (
             "what is down is written down",

@@ -13,7 +13,7 @@ fn at(offset: u64) -> Position {
 }
 
 impl Host {
-    /// It has imported a dump of a server without GTIDs, and is level with that server, which is read-only.
+    /// A host that has imported a dump of a read-only server without GTIDs, and has caught up with it.
     fn following() -> Self {
         let mut host = Self::replica();
         host.order(5, Goal::Standby);
@@ -64,7 +64,7 @@ impl Host {
 }
 
 #[test]
-fn it_follows_closed_and_never_applies_anything_twice() {
+fn a_following_tablet_stays_read_only_and_never_applies_a_transaction_twice() {
     let rows: [(Change, &str); 10] = [
         (|h| h.server().super_read_only = false, "close-server"),
         (|h| h.server().wait_sessions = 1, "kill-mysqld"),
@@ -99,7 +99,7 @@ fn it_follows_closed_and_never_applies_anything_twice() {
 }
 
 #[test]
-fn it_is_level_only_with_all_of_a_server_that_cannot_write() {
+fn a_tablet_is_caught_up_only_if_the_old_server_is_read_only_and_fully_applied() {
     let rows: [(Change, Option<&str>); 6] = [
         (|_| {}, None),
         (|h| h.old().read_only = false, Some("still accepts writes")),
@@ -128,7 +128,7 @@ fn it_is_level_only_with_all_of_a_server_that_cannot_write() {
 }
 
 #[test]
-fn one_that_missed_the_opening_is_copied() {
+fn a_tablet_that_missed_the_cutover_is_cloned() {
     let mut host = Host::following();
     host.desired.follow = None;
     host.order(6, replica_goal());
@@ -140,7 +140,7 @@ fn one_that_missed_the_opening_is_copied() {
 }
 
 #[test]
-fn the_old_server_is_not_copied_without_end() {
+fn failed_clones_of_the_old_server_are_retried_a_limited_number_of_times() {
     let mut host = Host::following();
     host.has("");
     host.desired.follow.as_mut().unwrap().dump = None;

@@ -27,7 +27,7 @@ fn fails(h: &mut Host) {
 }
 
 #[test]
-fn another_boot_or_other_data_may_lack_something() {
+fn after_a_reboot_or_a_new_server_uuid_a_tablet_may_lack_acknowledged_writes() {
     for (boot_id, uuid, amnesiac) in [
         ("boot", Some(OWN), false),
         ("boot", None, false),
@@ -45,9 +45,9 @@ fn another_boot_or_other_data_may_lack_something() {
     assert!(unknown.is_amnesiac("boot", Some(OWN)));
 }
 
-/// A heartbeat may come before the first transaction that is missing.
+/// A heartbeat does not prove catching up: it may arrive before the first missing transaction.
 #[test]
-fn who_has_all_that_the_source_had_has_caught_up() {
+fn a_replica_has_caught_up_once_it_has_all_that_the_source_had_executed() {
     let restarted = |h: &mut Host| h.observed.boot_id = "later".into();
     check_all(vec![
         (
@@ -86,7 +86,7 @@ fn who_has_all_that_the_source_had_has_caught_up() {
 }
 
 #[test]
-fn an_open_primary_has_all_that_it_acknowledged() {
+fn opening_as_primary_marks_a_tablet_as_having_all_its_acknowledged_writes() {
     let mut host = Host::primary();
     host.persisted.replaced = true;
     host.persisted.apply(&Record::Opened {
@@ -96,7 +96,7 @@ fn an_open_primary_has_all_that_it_acknowledged() {
 }
 
 #[test]
-fn before_the_first_primary_nothing_was_acknowledged() {
+fn a_new_tablet_counts_as_intact_while_its_replica_set_has_had_no_primary() {
     let mut host = Host::replica();
     host.down();
     host.persisted = Persisted::unknown();
@@ -108,9 +108,9 @@ fn before_the_first_primary_nothing_was_acknowledged() {
     assert_eq!(host.step().action, Some(Action::StartMysqld));
 }
 
-/// A snapshot of the volume, say, was put in their place.
+/// For example, the data were replaced by an older snapshot of the volume.
 #[test]
-fn older_data_are_noticed() {
+fn data_replaced_by_an_older_copy_are_recorded_as_in_doubt() {
     let mut host = Host::replica();
     host.memory.look(&host.observed, host.now_ms);
     let executed = host.server().executed.clone();
@@ -127,9 +127,9 @@ fn older_data_are_noticed() {
     check("it has all of it again", &Rest, &host);
 }
 
-/// Its file system may be checked and mounted again without what was not synced.
+/// After a disk failure, the file system may be repaired and remounted without the unsynced writes.
 #[test]
-fn a_disk_that_fails_may_lose_what_was_acknowledged() {
+fn an_acker_with_a_failing_disk_is_recorded_as_in_doubt() {
     let doubt = || Do(Action::Persist(Record::InDoubt));
     check_all(vec![
         ("while it replicates", Host::replica, fails, doubt()),
@@ -162,9 +162,9 @@ fn a_disk_that_fails_may_lose_what_was_acknowledged() {
     ]);
 }
 
-/// A volume that is not mounted has not taken the tail of a former primary with it.
+/// A volume that is merely unmounted still holds the former primary's lost transactions.
 #[test]
-fn a_former_primary_stays_one_until_its_data_were_looked_at() {
+fn a_former_primary_stays_recorded_as_one_until_its_data_have_been_checked() {
     let lost = || {
         let mut host = Host::primary();
         let mut goal = replica_goal();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Goals are reached within so many steps, or never.
+/// A goal that takes more steps than this counts as unreachable.
 const STEPS_MAX: usize = 40;
 
 impl Host {
@@ -106,14 +106,14 @@ impl Host {
         let mut server = Host::replica().observed.server.unwrap();
         server.channel = None;
         server.replica_acknowledges = false;
-        // Its ackers come back at once.
+        // In this model the ackers reconnect immediately.
         server.ackers = 1;
         self.observed.process = Process::Up;
         self.observed.incarnation = self.observed.incarnation.next();
         self.observed.server = Some(server);
     }
 
-    /// Converges; the names of the actions on the way.
+    /// Runs actions until the goal is reached, and returns their names.
     fn run(&mut self) -> Vec<&'static str> {
         let mut names = Vec::new();
         for _ in 0..STEPS_MAX {
@@ -183,7 +183,7 @@ fn a_fenced_primary_returns_as_replica() {
 }
 
 #[test]
-fn a_demotion_is_taken_back_or_finished() {
+fn a_demoted_primary_reopens_when_the_switchover_is_rolled_back() {
     let mut host = Host::primary();
     host.order(4, Goal::Demote { grace_ms: 100 });
     assert_eq!(host.run(), ["close-for-demotion"]);

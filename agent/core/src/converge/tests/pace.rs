@@ -8,7 +8,7 @@ use super::{
     *,
 };
 
-/// Was primary, is closed, has all that was kept, and is to follow port 2 without acknowledging.
+/// A former primary that is read-only, has all kept transactions, and must replicate from port 2 as a non-acker.
 fn handed_over() -> Host {
     let mut host = Host::primary();
     let mut goal = replica_goal();
@@ -33,7 +33,7 @@ fn is_acker(h: &mut Host) {
 }
 
 #[test]
-fn who_need_not_acknowledge_lets_the_others_connect_first() {
+fn a_replica_that_is_no_acker_lets_the_ackers_connect_first() {
     check_all(vec![
         ("at first", handed_over, |_| {}, Rest),
         (
@@ -93,7 +93,7 @@ fn rotation() -> Work {
 }
 
 #[test]
-fn a_candidate_begins_a_new_binary_log_beforehand() {
+fn a_switchover_candidate_rotates_its_binary_log_in_advance() {
     check_all(vec![
         (
             "while writes go on",

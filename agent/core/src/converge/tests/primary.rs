@@ -71,7 +71,7 @@ fn a_new_primary_begins_a_new_binary_log() {
 }
 
 #[test]
-fn becoming_primary() {
+fn a_promotion_takes_its_steps_in_a_safe_order() {
     check_all(vec![
         (
             "revoke first",
@@ -122,7 +122,7 @@ fn becoming_primary() {
 }
 
 #[test]
-fn being_primary() {
+fn an_open_primary_takes_the_expected_action_in_each_situation() {
     check_all(vec![
         ("open", Host::primary, |_| {}, Rest),
         (
@@ -203,7 +203,7 @@ fn restart(incarnation: u64) -> Goal {
 }
 
 #[test]
-fn demoting() {
+fn a_demotion_lets_transactions_finish_and_then_closes_the_server() {
     check_all(vec![
         (
             "transactions may end",
@@ -243,7 +243,7 @@ fn demoting() {
 }
 
 #[test]
-fn demoting_waits_for_short_locks_and_never_ends_ddl() {
+fn a_demotion_waits_briefly_for_user_locks_and_never_kills_ddl() {
     for (user_locks, ddl_age_s, waited_ms, expect) in [
         (1, None, 999, Rest),
         (1, None, 1_000, Do(Action::CloseForDemotion)),
@@ -302,7 +302,7 @@ fn schema_changes_run_once() {
 }
 
 #[test]
-fn a_generation_is_written_down_before_an_end_is_claimed_and_else_in_time() {
+fn a_generation_is_persisted_before_a_demotion_and_otherwise_when_idle() {
     let promise = |epoch| {
         Do(Action::Persist(Record::Promise {
             epoch: Epoch(epoch),
@@ -325,9 +325,9 @@ fn a_generation_is_written_down_before_an_end_is_claimed_and_else_in_time() {
     check("in time", &promise(4), &open);
 }
 
-/// An old desired state is confirmed by nothing but a row that was written for this one.
+/// Only a row written for the current desired state confirms it; one written for an older state does not.
 #[test]
-fn a_row_is_confirmed_for_the_desired_state_that_asks_for_it() {
+fn a_confirmation_row_counts_only_for_the_desired_state_that_requested_it() {
     let mut goal = primary_goal();
     if let Goal::Primary { confirm, .. } = &mut goal {
         *confirm = true;
@@ -343,7 +343,7 @@ fn a_row_is_confirmed_for_the_desired_state_that_asks_for_it() {
     };
     let writes = Do(Action::StartWork(work.clone()));
     check("before", &writes, &host);
-    // A long schema change is no reason to wait, and one row is enough.
+    // The row is written even during a long schema change, and only once.
     let schema = Work::CreateSchema { name: "a".into() };
     host.memory.work = Some(schema.clone());
     check("beside other work", &writes, &host);
@@ -368,9 +368,9 @@ fn a_row_is_confirmed_for_the_desired_state_that_asks_for_it() {
     assert_eq!(host.claims().confirmed, None, "nobody asks any more");
 }
 
-/// An acker of an open primary is told to stop: the order is on its disk before it says that it is silent.
+/// An acker of an open primary that is told to stop persists that before it claims to have stopped acknowledging.
 #[test]
-fn silence_is_claimed_behind_an_order_on_disk_and_a_stopped_thread() {
+fn an_acker_claims_to_be_stopped_only_after_persisting_and_stopping_its_io_thread() {
     let mut host = Host::replica();
     host.desired.generation = Generation(21);
     host.desired.goal = Goal::Revoke;
@@ -407,7 +407,7 @@ fn started_after(h: &mut Host, ended: u64) {
     h.order(4, goal);
 }
 
-/// Open for the agent, and its ackers may be gone for good.
+/// Makes the host a restarted primary on which only the agent can write, and whose ackers may be gone for good.
 fn reopening(h: &mut Host) {
     started_after(h, 6);
     h.persisted.primaryship.as_mut().unwrap().opened = Some(Incarnation(6));
@@ -415,7 +415,7 @@ fn reopening(h: &mut Host) {
 }
 
 #[test]
-fn what_waits_for_acknowledgements_keeps_nobody_from_a_copy() {
+fn commits_waiting_for_acknowledgements_do_not_block_a_replicas_clone() {
     check_all(vec![
         (
             "it is to start anew, for somebody needs a copy that waits for its commits",

@@ -17,7 +17,7 @@ fn push(acker: u64) -> Expect {
     }))
 }
 
-/// As the shell does: the decision is noted once it is taken.
+/// Expects one `Work::Push`, and records it in memory as the supervisor would.
 fn pushed(host: &mut Host, acker: u64) {
     check("a push", &push(acker), host);
     let Some(action) = host.step().action else {
@@ -34,7 +34,7 @@ fn pass(host: &mut Host, ms: u64) {
     host.memory.look(&host.observed, host.now_ms);
 }
 
-/// Commits wait, and the acker of connection 30 is there.
+/// A primary with waiting commits, and an acker on connection 30.
 fn stuck() -> Host {
     let mut host = Host::primary();
     host.server().wait_sessions = 2;
@@ -44,7 +44,7 @@ fn stuck() -> Host {
 }
 
 #[test]
-fn a_row_is_pushed_once_for_each_connection_of_an_acker() {
+fn one_row_is_written_per_acker_connection_to_release_waiting_commits() {
     let mut host = stuck();
     pass(&mut host, 900);
     check("an acknowledgement takes its time", &Rest, &host);
@@ -58,7 +58,7 @@ fn a_row_is_pushed_once_for_each_connection_of_an_acker() {
     host.server().newest_acker = Some(29);
     check("that was sent over an older connection too", &Rest, &host);
 
-    // Each new connection has one of its own, ever later while nothing is released.
+    // Each new connection gets its own row, after a delay that doubles while no commit is released.
     for (acker, pause_ms) in [(31, 1_000), (32, 2_000), (33, 4_000)] {
         host.memory.waiting.as_mut().unwrap().pushed_ms = host.now_ms;
         host.server().newest_acker = Some(acker);
@@ -74,7 +74,7 @@ fn a_row_is_pushed_once_for_each_connection_of_an_acker() {
 }
 
 #[test]
-fn nothing_is_pushed_while_commits_are_released() {
+fn no_extra_row_is_written_while_commits_are_being_acknowledged() {
     let mut host = stuck();
     for number in 6..20 {
         host.server().executed = set(&format!("A:1-10,B:1-{number}"));
@@ -90,7 +90,7 @@ fn nothing_is_pushed_while_commits_are_released() {
 }
 
 #[test]
-fn a_push_is_due_again_where_it_failed_and_in_the_next_life() {
+fn the_extra_row_is_written_again_after_a_failure_or_a_mysqld_restart() {
     let mut host = stuck();
     pass(&mut host, 1_000);
     pushed(&mut host, 30);
@@ -124,9 +124,9 @@ fn a_push_is_due_again_where_it_failed_and_in_the_next_life() {
     check("another life", &Do(Action::StartWork(expected)), &host);
 }
 
-/// While the first row of the epoch waits, the tablet is not open: that is where nobody else writes.
+/// While the epoch's first row waits, the primary is not open, so no application write could release it.
 #[test]
-fn a_row_is_pushed_behind_the_first_one() {
+fn an_extra_row_is_written_if_the_epochs_first_row_is_not_acknowledged() {
     let mut host = stuck();
     host.server().read_only = true;
     if let Some(primaryship) = &mut host.persisted.primaryship {

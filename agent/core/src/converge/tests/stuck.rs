@@ -16,7 +16,7 @@ fn fails(h: &mut Host) {
     h.channel().sql_error = Some((MISSING.0, MISSING.1.to_owned()));
 }
 
-/// Starting it again has not helped: a look when it fails, a start, another failure, and time.
+/// Makes the applier stuck: it fails, is restarted, fails again, and time passes.
 fn stuck(h: &mut Host) {
     fails(h);
     h.memory.look(&h.observed, h.now_ms);
@@ -47,7 +47,7 @@ pub fn no_acker(h: &mut Host) {
     h.server().replica_acknowledges = false;
 }
 
-/// The data were replaced, because applying did not go on or for another reason.
+/// Simulates a clone, caused by a stuck applier if `is_stuck`, or else by something else.
 fn copied(h: &mut Host, is_stuck: bool) {
     assert_eq!(h.memory.is_stuck(), is_stuck);
     let (promised, incarnation) = (h.persisted.promised, h.observed.incarnation);
@@ -96,7 +96,7 @@ fn put_at_risk(h: &mut Host) {
 }
 
 #[test]
-fn only_one_that_does_not_acknowledge_is_copied() {
+fn a_replica_with_a_stuck_applier_is_cloned_only_if_it_is_no_acker() {
     check_all(vec![
         (
             "an error may heal",
@@ -195,7 +195,7 @@ fn an_acker_fetches_a_damaged_relay_log_again() {
 }
 
 #[test]
-fn whoever_goes_on_is_not_stuck() {
+fn an_applier_that_makes_progress_is_not_stuck() {
     type Change = fn(&mut Host);
     let changes: [(&str, Change); 3] = [
         ("it has applied more", |h| {
@@ -220,7 +220,7 @@ fn whoever_goes_on_is_not_stuck() {
 }
 
 #[test]
-fn a_relay_log_may_be_lost_only_once_that_is_written_down() {
+fn the_risk_to_the_relay_log_is_persisted_before_the_source_is_changed() {
     check_all(vec![
         (
             "elsewhere, applier off, and nothing in the relay log",
@@ -275,7 +275,7 @@ fn a_relay_log_may_be_lost_only_once_that_is_written_down() {
 }
 
 #[test]
-fn it_counts_as_lost_until_it_is_seen() {
+fn a_relay_log_at_risk_counts_as_lost_until_it_is_seen_to_be_intact() {
     check_all(vec![
         (
             "it is still there",

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What a situation must lead to.
+/// The step that a test case expects from `converge`.
 pub(super) enum Expect {
     Do(Action),
     Rest,
@@ -38,7 +38,7 @@ fn kill() -> Expect {
 }
 
 #[test]
-fn a_promise_comes_before_everything() {
+fn the_promise_for_a_new_epoch_is_persisted_before_any_other_action() {
     for goal in [
         Goal::Standby,
         Goal::Revoke,
@@ -67,7 +67,7 @@ fn a_promise_comes_before_everything() {
 }
 
 #[test]
-fn revoking() {
+fn revoking_stops_the_io_thread_whatever_state_it_shows() {
     check_all(vec![
         (
             "running thread",
@@ -115,7 +115,7 @@ fn revoking() {
 }
 
 #[test]
-fn revoking_where_mysqld_does_not_help() {
+fn revoking_handles_a_stopped_applier_and_an_unresponsive_mysqld() {
     check_all(vec![
         (
             "applier goes on",
@@ -173,7 +173,7 @@ fn marked(h: &mut Host) {
 }
 
 #[test]
-fn fencing() {
+fn fencing_starts_by_writing_the_marker_for_the_current_epoch() {
     check_all(vec![
         (
             "marker first",
@@ -218,7 +218,7 @@ fn fencing() {
 }
 
 #[test]
-fn fencing_ends_in_a_kill_or_closed() {
+fn fencing_leaves_mysqld_killed_or_read_only() {
     check_all(vec![
         (
             "cutting is late",
@@ -280,7 +280,7 @@ fn fencing_ends_in_a_kill_or_closed() {
 }
 
 #[test]
-fn replicating() {
+fn a_replica_starts_mysqld_and_connects_to_its_source() {
     check_all(vec![
         ("all is well", Host::replica, |_| {}, Rest),
         (
@@ -344,7 +344,7 @@ fn replicating() {
 }
 
 #[test]
-fn replicating_once_connected() {
+fn a_connected_replica_gets_the_desired_semi_sync_setting() {
     check_all(vec![
         (
             "not acknowledging by setting",
@@ -377,7 +377,7 @@ fn replicating_once_connected() {
 }
 
 #[test]
-fn replicating_in_trouble() {
+fn a_replica_takes_the_expected_action_for_each_replication_problem() {
     check_all(vec![
         (
             "source-side semi-sync stalls the applier",
@@ -417,7 +417,7 @@ fn back(h: &mut Host) {
 }
 
 #[test]
-fn a_former_primary_returns() {
+fn a_former_primary_has_its_binary_log_truncated_before_it_starts_as_a_replica() {
     check_all(vec![
         (
             "its tail is cut before it starts",
@@ -466,7 +466,7 @@ fn a_former_primary_returns() {
 }
 
 #[test]
-fn a_former_primary_that_still_runs() {
+fn a_former_primary_that_still_runs_is_made_read_only_or_killed() {
     check_all(vec![
         (
             "it still runs, open",
@@ -513,7 +513,7 @@ fn a_former_primary_that_still_runs() {
 }
 
 #[test]
-fn claims_need_their_proof() {
+fn a_claim_is_reported_only_when_the_observed_state_proves_it() {
     let mut host = Host::replica();
     host.order(5, Goal::Revoke);
     host.memory.io_stopped = Some((Epoch(5), Incarnation(7)));

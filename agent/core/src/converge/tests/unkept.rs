@@ -10,7 +10,7 @@ use super::{
 
 const ENDED: &str = "cccccccc-0000-0000-0000-000000000000";
 
-/// It has one transaction more of an ended epoch than the next one began with.
+/// Gives the replica one transaction of an ended epoch that the next epoch did not keep.
 fn ahead(h: &mut Host) {
     if let Goal::Replica { acker, .. } = &mut h.desired.goal {
         *acker = false;
@@ -35,7 +35,7 @@ fn needed() -> Record {
     }
 }
 
-/// Told, and the copy has begun.
+/// Records on the host that the needed clone has begun.
 fn begun(h: &mut Host) {
     let Record::CloneNeeded { reason } = needed() else {
         unreachable!("a copy is needed");
@@ -44,7 +44,7 @@ fn begun(h: &mut Host) {
     assert!(h.persisted.is_amnesiac(&h.observed.boot_id, None));
 }
 
-/// Of the primary, where `followed` was reached last.
+/// Expects a clone of the primary. `followed` is the uuid that was last seen at its address.
 fn copy(followed: Option<&str>) -> super::table::Expect {
     Do(Action::Clone {
         donor: endpoint(2),
@@ -54,7 +54,7 @@ fn copy(followed: Option<&str>) -> super::table::Expect {
 }
 
 #[test]
-fn what_nobody_kept_is_told() {
+fn a_transaction_that_the_failover_did_not_keep_marks_the_replica_for_a_clone() {
     check_all(vec![
         ("told", Host::replica, ahead, Do(Action::Persist(needed()))),
         (
@@ -110,7 +110,7 @@ fn what_nobody_kept_is_told() {
 }
 
 #[test]
-fn what_nobody_kept_is_replaced_by_a_copy() {
+fn a_replica_with_a_transaction_that_the_failover_did_not_keep_is_cloned() {
     check_all(vec![
         (
             "the thread stops first",

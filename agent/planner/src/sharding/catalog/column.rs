@@ -18,22 +18,22 @@ const GEOMETRIES: [&str; 8] = [
 pub struct Column {
     pub name: String,
     pub kind: ColumnKind,
-    /// How its values are read for another server.
+    /// How the column's values are encoded when they are copied to another server.
     pub form: Form,
-    /// The whole type, `varchar(20)`.
+    /// The full column type, such as `varchar(20)`.
     pub definition: String,
-    /// Empty where it has none.
+    /// Empty if the column has no collation.
     pub collation: String,
     pub is_nullable: bool,
-    /// `*` means it, too.
+    /// Whether `SELECT *` includes the column.
     pub is_visible: bool,
-    /// The server computes it from others, and takes no value for it.
+    /// Whether it is a generated column, which accepts no value.
     pub is_generated: bool,
-    /// AUTO_INCREMENT: the server has a number for a row that has none.
+    /// Whether the column is AUTO_INCREMENT.
     pub is_numbered: bool,
-    /// It tells when the row was changed last, unless a statement sets it.
+    /// Whether the column has ON UPDATE CURRENT_TIMESTAMP.
     pub is_updated: bool,
-    /// What a row has that does not name it, as a literal. None: not known, or computed for each row.
+    /// The column's default as a literal. `None` if it is unknown, or computed for each row.
     pub default: Option<String>,
     /// The default that the server computes for each row, such as `uuid()`.
     pub default_expression: Option<String>,
@@ -46,15 +46,15 @@ pub enum ColumnKind {
         min: i128,
         max: i128,
     },
-    /// VARCHAR and texts.
+    /// VARCHAR and the TEXT types.
     Text,
-    /// CHAR: stored without the blanks at its end.
+    /// CHAR, which is stored without trailing spaces.
     FixedText,
     /// VARBINARY and BLOBs.
     Binary,
-    /// BINARY: filled with zeros to this length.
+    /// BINARY, which is padded with zero bytes to this length.
     FixedBinary(usize),
-    /// ENUM and SET: texts that sort as numbers.
+    /// ENUM and SET, whose values are strings but sort as numbers.
     Named,
     Bit,
     Decimal,
@@ -68,18 +68,18 @@ pub enum ColumnKind {
     Json,
     Geometry,
     Vector,
-    /// Whatever is new.
+    /// Any type not listed above.
     Other,
 }
 
 impl ColumnKind {
-    /// Holds the values of every integer type.
+    /// An integer kind wide enough for the values of every integer type.
     pub(crate) const ANY_INTEGER: Self = Self::Integer {
         min: i64::MIN as i128,
         max: u64::MAX as i128,
     };
 
-    /// Characters or bytes.
+    /// Whether this is a character or binary string type.
     pub fn is_string(self) -> bool {
         matches!(
             self,
@@ -89,7 +89,8 @@ impl ColumnKind {
 }
 
 impl Column {
-    /// Whether IGNORE or a lenient `sql_mode` would store NULL as a value with another hash. Vindexes take NULL for the empty string.
+    /// Whether IGNORE or a non-strict `sql_mode` would store NULL as a value with another hash. Vindexes hash NULL like
+    /// ''.
     pub(crate) fn converts_null(&self) -> bool {
         !self.is_nullable
             && !matches!(
@@ -98,12 +99,12 @@ impl Column {
             )
     }
 
-    /// Reads `DATA_TYPE` and `COLUMN_TYPE` of the information schema.
+    /// Builds a column from `DATA_TYPE` and `COLUMN_TYPE` of `information_schema.columns`.
     pub fn of_type(name: &str, data_type: &str, column_type: &str) -> Self {
         Self::described(name, data_type, column_type, "", "")
     }
 
-    /// The same with `COLLATION_NAME` and `EXTRA`.
+    /// Like `of_type`, but also with `COLLATION_NAME` and `EXTRA`.
     pub fn described(
         name: &str,
         data_type: &str,
@@ -166,7 +167,7 @@ impl Column {
         }
     }
 
-    /// Asks a server for the columns of a table: rows for [`Column::of_row`].
+    /// The query for a table's columns. [`Column::of_row`] parses its rows.
     pub fn query(schema: &str, table: &[u8]) -> String {
         let filter = format!(
             "WHERE table_schema = 0x{} AND table_name = 0x{}",
@@ -187,7 +188,7 @@ impl Column {
         catalog_query(&fields, &from)
     }
 
-    /// Reads a row of SHOW FULL COLUMNS, which also knows temporary tables.
+    /// Parses a row of SHOW FULL COLUMNS, which also works for temporary tables.
     pub fn of_shown(row: Vec<Option<Vec<u8>>>) -> Option<Self> {
         let [
             name,
@@ -231,7 +232,7 @@ impl Column {
                 .map(|it| it.as_deref().unwrap_or_default());
         let column = Column::described(name, kind, whole, collation, extra);
         let is_nullable = is_nullable == "YES";
-        // The server shows it with a backslash before each quote and backslash.
+        // MySQL shows a default expression with its quotes and backslashes escaped.
         let default_expression = default
             .as_deref()
             .filter(|_| extra.contains("DEFAULT_GENERATED"));
@@ -253,14 +254,14 @@ impl Column {
         })
     }
 
-    /// The literal for `COLUMN_DEFAULT` of the information schema, which has a `?` for each character of four bytes.
+    /// Converts `COLUMN_DEFAULT` to a literal. `None` if it may be inexact: MySQL shows `?` for four-byte characters.
     fn default_literal(&self, shown: &str) -> Option<String> {
         match self.kind {
             ColumnKind::Bit => {
                 let digits = shown.strip_prefix("b'")?.strip_suffix('\'')?;
                 Some(u64::from_str_radix(digits, 2).ok()?.to_string())
             }
-            // Bytes are shown up to the first zero, and a FLOAT with six digits.
+            // These defaults are inexact: binary strings are cut at the first zero byte, and FLOAT has only six digits.
             ColumnKind::Binary | ColumnKind::FixedBinary(_) if !shown.is_empty() => None,
             ColumnKind::Float => None,
             _ if shown.contains('?') => None,
@@ -271,12 +272,12 @@ impl Column {
         }
     }
 
-    /// The first or second number of the type: `decimal(12,3)`.
+    /// The first or second number in the column's type, as in `decimal(12,3)`.
     pub(crate) fn size(&self, place: usize) -> Option<usize> {
         size(&self.definition, place)
     }
 
-    /// Whether a server stores all of this text.
+    /// Whether `text` fits into the column without truncation.
     pub(crate) fn holds(&self, text: &[u8]) -> bool {
         let length = match self.kind {
             ColumnKind::Text | ColumnKind::FixedText => {
@@ -287,7 +288,7 @@ impl Column {
         self.size(0).is_none_or(|max| length <= max)
     }
 
-    /// The same with its default, as a literal.
+    /// Returns the column with `default` as its default literal.
     #[must_use]
     pub fn with_default(self, default: Option<&str>) -> Self {
         Column {
@@ -297,8 +298,8 @@ impl Column {
     }
 }
 
-/// A query of the information schema, whose answer all sessions share: no setting of the session that asks may convert it or cut it
-/// short.
+/// Builds an `information_schema` query whose result all sessions share. It casts and sets a LIMIT, so that the asking
+/// session's settings cannot convert or truncate the result.
 pub(crate) fn catalog_query(fields: &[&str], from: &str) -> String {
     let fields: Vec<_> = fields
         .iter()
@@ -324,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_literals_for_every_session() {
+    fn column_defaults_become_literals_that_mean_the_same_in_every_session() {
         for (kind, shown, expected) in [
             ("int", Some("7"), Some("'7'")),
             ("int", None, Some("NULL")),

@@ -13,27 +13,28 @@ use vt_sql::{
     },
 };
 
-/// Queries run in this schema, so that SHOW CREATE VIEW writes each table with its own.
+/// The current schema for these queries, so that SHOW CREATE VIEW qualifies every table with its schema.
 pub const NEUTRAL_SCHEMA: &str = "information_schema";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Details {
     pub view: Option<View>,
-    /// The vschema does not name the table, and not all its rows are in the first shard.
+    /// Whether the table is missing from the vschema, yet has rows outside the first shard.
     pub has_stray_rows: bool,
     pub has_triggers: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
-    /// With the keyspace's name before each table.
+    /// The view's query, with each table qualified by the keyspace's name.
     pub query: Vec<u8>,
-    /// It was created with a list of column names, which its query does not have.
+    /// Whether the view was created with its own list of column names, which `query` does not include.
     pub renames_columns: bool,
     pub has_check_option: bool,
-    /// ALGORITHM=TEMPTABLE
+    /// Whether the view has ALGORITHM=TEMPTABLE, and so is not updatable.
     pub is_read_only: bool,
-    /// Set if each of its rows is made of one row of this table of its keyspace. The shards' own views then add up to it.
+    /// Set if each view row comes from one row of this table in its keyspace. The view is then the union of the shards'
+    /// views.
     pub only_table: Option<Vec<u8>>,
 }
 
@@ -46,13 +47,13 @@ impl Details {
 }
 
 impl View {
-    /// Reads the CREATE VIEW statement that the shard with this schema shows.
+    /// Parses the output of SHOW CREATE VIEW from the shard with this schema.
     pub fn read(sql: &[u8], schema: &str, keyspace: &str) -> Option<Self> {
         let ddl = DdlStatement::parse(sql, &LexOptions::default());
         let (words, items) = (ddl.words(), ddl.words().items);
         let keyword = words.find("AS")?;
         let has_check_option = words.is(items.len() - 1, "OPTION");
-        // WITH CASCADED CHECK OPTION
+        // Leave out the four words of WITH CASCADED CHECK OPTION.
         let end = items.len() - if has_check_option { 4 } else { 0 };
         let query = items.get(keyword + 1..end)?;
         let mut splices = Splices::default();
@@ -62,7 +63,7 @@ impl View {
                 continue;
             }
             match is_dot(3) {
-                // A column is found by its table alone.
+                // In a column reference the table name is enough, so drop the schema.
                 true => splices.replace(Span::new(item.span.start, query[at + 1].span.end), ""),
                 false => splices.replace(item.span, quoted(keyspace.as_bytes())),
             }
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_cannot_answer_for_a_view_that_combines_rows() {
+    fn a_view_that_combines_rows_is_not_the_union_of_the_shards_views() {
         for query in [
             "select count(0) from s.b",
             "select distinct i from s.b",

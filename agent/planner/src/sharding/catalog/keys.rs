@@ -8,26 +8,26 @@ use super::column::catalog_query;
 
 const PRIMARY: &str = "PRIMARY";
 
-/// The unique keys of a table, and whether others hold on to its rows.
+/// The unique keys of a table, and whether foreign keys refer to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Keys {
-    /// By name.
+    /// The unique keys, sorted by name.
     pub unique: Vec<UniqueKey>,
-    /// Foreign keys refer to it.
+    /// Whether a foreign key refers to this table.
     pub is_referenced: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UniqueKey {
     pub name: String,
-    /// Only those that it is over entirely: no expressions, no beginnings.
+    /// The key's whole columns. Expressions and column prefixes are left out.
     pub columns: Vec<String>,
-    /// There is nothing else.
+    /// Whether the key has only whole columns, and no expression or prefix.
     pub is_plain: bool,
 }
 
 impl Keys {
-    /// Asks a server for them: rows of two texts, for [`Keys::of_rows`].
+    /// The query for a table's keys. It returns rows of two strings, for [`Keys::of_rows`].
     pub fn query(schema: &str, table: &[u8]) -> String {
         let (schema, table) = (hex(schema.as_bytes()), hex(table));
         let from = format!(
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_from_pairs() {
+    fn unique_keys_are_built_from_pairs_of_key_name_and_column() {
         let rows = [
             ("PRIMARY", "id"),
             ("PRIMARY", "owner"),

@@ -21,7 +21,7 @@ pub enum SequenceKind {
     Automatic,
 }
 
-/// `auto_increment_increment` and `auto_increment_offset`.
+/// The session's `auto_increment_increment` and `auto_increment_offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdSpacing {
     pub increment: u64,
@@ -34,7 +34,7 @@ impl IdSpacing {
         offset: 1,
     };
 
-    /// The first id from this number on.
+    /// The smallest id at or above `number` that fits the increment and the offset.
     pub fn first_from(self, number: u64) -> u64 {
         let increment = self.increment.max(1);
         // A server ignores an offset above the increment.
@@ -53,7 +53,7 @@ pub struct NewIds {
     pub ids: RangeInclusive<u64>,
     pub table: Vec<u8>,
     pub column: String,
-    /// It has IGNORE or ON DUPLICATE KEY UPDATE.
+    /// Whether the INSERT has IGNORE or ON DUPLICATE KEY UPDATE.
     pub may_skip_rows: bool,
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_keep_the_sessions_spacing() {
+    fn ids_follow_auto_increment_increment_and_offset() {
         for (increment, offset, from, expected) in [
             (1, 1, 7, 7),
             (10, 5, 1, 5),

@@ -18,18 +18,18 @@ use crate::sharding::catalog::Catalog;
 use crate::sharding::limits::{AGGREGATES_MAX, QUERY_DEPTH_MAX, TABLE_USES_MAX};
 use crate::sharding::refusal::Refusal;
 
-/// For the tree and what the planner derives from it.
+/// The estimated memory per token, for the parse tree and what the planner derives from it.
 const BYTES_PER_TOKEN: usize = 64;
 /// A text that the planner reads or writes is copied about once more on its way to a server.
 const COPIES: usize = 2;
-/// An ordinary statement stays below this, and never touches the memory that all sessions share.
+/// Memory up to this size needs no reservation, so ordinary statements never touch the budget that all sessions share.
 const FREE_BYTES: usize = 1 << 20;
 
 pub struct Allowance<'a> {
     catalog: &'a dyn Catalog,
     /// Of the texts that are being planned: the current one, and those that it is nested in.
     parsed_bytes: Cell<usize>,
-    /// Of the texts for servers, which live as long as the statement.
+    /// The memory for the SQL generated for servers, which is kept until the statement ends.
     written_bytes: Cell<usize>,
     refusal: RefCell<Option<Refusal>>,
 }
@@ -57,7 +57,7 @@ impl<'a> Allowance<'a> {
         held.map_err(|it| self.refuse(it))
     }
 
-    /// Runs `plan`, which parses and plans the text, if there is room for it.
+    /// Reserves memory for parsing `sql`, and then runs `plan`, which parses and plans it.
     pub fn parsing<T>(
         &self,
         sql: &[u8],
@@ -80,7 +80,7 @@ impl<'a> Allowance<'a> {
         planned
     }
 
-    /// Claims room for a text that may be written many times: for each shard, or for each use of a view or variable.
+    /// Reserves memory for SQL that may be generated many times: for each shard, or for each use of a view or variable.
     pub fn claim(&self, length: usize) -> Result<(), Refusal> {
         self.written_bytes
             .set(self.written_bytes.get() + length * COPIES);
@@ -103,7 +103,8 @@ impl<'a> Allowance<'a> {
         self.refusal.borrow().is_some()
     }
 
-    /// Writes and claims a text for a caller that cannot fail. Beyond a limit it is empty, and [`Self::finish`] refuses the plan.
+    /// Generates SQL and reserves its memory, for a caller that cannot fail. Over a limit it is empty, and
+    /// [`Self::finish`] fails.
     pub fn text(&self, write: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
         if self.is_exceeded() {
             return Vec::new();
@@ -112,12 +113,12 @@ impl<'a> Allowance<'a> {
         self.claim(text.len()).map(|()| text).unwrap_or_default()
     }
 
-    /// Gives back all but the texts for servers. Fails if a limit was reached at any time.
+    /// Releases all memory except that of the SQL for servers. Fails if a limit was reached at any time.
     pub fn finish(&self) -> Result<(), Refusal> {
         self.hold()
     }
 
-    /// Rules follow a common table expression into its definition at each use, and so does MySQL.
+    /// Checks the limits on aggregates, tables and depth. A CTE counts at each use, as in the planner and MySQL.
     pub fn check_shape(&self, tree: &Tree, names: &Names) -> Result<(), Refusal> {
         let is_aggregate = |it: &NodeId| matches!(tree.kind(*it), NodeKind::Call { function, .. } if function.is_aggregate());
         let aggregates = || tree.descendants(tree.root()).filter(is_aggregate).count();
@@ -152,7 +153,7 @@ impl<'a> Allowance<'a> {
     }
 }
 
-/// Of a part of a statement, if each common table expression were written out where it is used.
+/// The table count and nesting depth of part of a statement, with each common table expression expanded at each use.
 #[derive(Clone, Copy, Default)]
 struct Shape {
     tables: usize,
@@ -162,7 +163,7 @@ struct Shape {
 struct Walk<'a> {
     tree: &'a Tree,
     sources: BTreeMap<NodeId, Source>,
-    /// A definition precedes its uses, except those inside of a recursive one.
+    /// The shapes of the common table expressions seen so far. Each precedes its uses, except recursive ones.
     definitions: BTreeMap<NodeId, Shape>,
 }
 
@@ -188,7 +189,7 @@ impl Walk<'_> {
             NodeKind::Subquery => shape.depth += 1,
             NodeKind::CommonTable => {
                 self.definitions.insert(node, shape);
-                // They count where it is used.
+                // The tables of a common table expression count where it is used, not where it is defined.
                 shape.tables = 0;
             }
             _ => {}

@@ -19,18 +19,18 @@ pub struct QuestionLog<'a> {
     /// The same for [`Answers::returned`].
     attempts: Cell<usize>,
     count: Cell<usize>,
-    /// The first that has no answer.
+    /// The first question that has no answer yet.
     open: RefCell<Option<Question>>,
     /// This and the next three become the fields of [`crate::sharding::Plan`] with the same names.
     pub passes: RefCell<Vec<&'static str>>,
     pub new_ids: RefCell<Option<NewIds>>,
     pub has_sequence: Cell<bool>,
     pub reads_clock: Cell<bool>,
-    /// Steps that follow those of the write, whichever these are.
+    /// Steps to append to the write's plan, whatever that plan is.
     pub last_steps: RefCell<Vec<WriteStep>>,
     /// See [`crate::sharding::Plan::rows_expected`].
     pub rows_expected: Cell<Option<u64>>,
-    /// Of the client's own text, which is routed first.
+    /// The scatter statistics of the client's original statement, which is routed first.
     pub scatter: RefCell<Option<Scatter>>,
 }
 
@@ -56,7 +56,7 @@ impl<'a> QuestionLog<'a> {
         self.open.take()
     }
 
-    /// Asks for what the catalog lacks.
+    /// Records a question for information that the catalog lacks, and returns the error that stops planning.
     pub fn learn(&self, question: Question) -> Refusal {
         self.open.borrow_mut().get_or_insert(question);
         Refusal::Unanswered
@@ -94,12 +94,12 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    /// The rows of a query, each value as a literal. What was asked before is not asked again.
+    /// The rows of a query, each value as a literal. A repeated query reuses the earlier answer.
     pub fn rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Rows(query), true)?)
     }
 
-    /// The same of the table of a consistent lookup.
+    /// Like `rows`, for a query of a consistent lookup's table.
     pub fn lookup_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Lookup(query), true)?)
     }
@@ -108,17 +108,17 @@ impl<'a> QuestionLog<'a> {
         self.ask(Question::LockLookup(statements), true).map(drop)
     }
 
-    /// The rows of a query that answers otherwise each time, as `SELECT UUID()` does.
+    /// Like `rows`, but never reuses an answer. For queries such as `SELECT UUID()`.
     pub fn new_rows(&self, query: Query) -> Result<&'a [Vec<Vec<u8>>], Refusal> {
         self.rows_of(self.ask(Question::Rows(query), false)?)
     }
 
-    /// The answer to a query that the planner can do without.
+    /// The answer to an optional query, for which the planner has a fallback.
     pub fn attempt(&self, query: Query) -> Result<&'a Answer, Refusal> {
         self.ask(Question::Attempt(query), true)
     }
 
-    /// The same for the latest rows, committed or not.
+    /// Like `attempt`, but reads the latest rows, committed or not.
     pub fn uncommitted(&self, query: Query) -> Result<&'a Answer, Refusal> {
         self.ask(Question::Uncommitted(query), true)
     }
@@ -131,12 +131,12 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    /// Has all later reads of the statement see one snapshot.
+    /// Makes all later reads of the statement use one snapshot.
     pub fn snapshot(&self) -> Result<(), Refusal> {
         self.ask(Question::Snapshot, true).map(drop)
     }
 
-    /// None: the rows cannot be used as keys.
+    /// The join keys that a probe returns. `None` if its rows cannot be used as keys.
     pub fn probe(&self, probe: Probe) -> Result<Option<&'a [Vec<Vec<u8>>]>, Refusal> {
         if probe.fetches.is_empty() {
             return Ok(Some(&[]));
@@ -155,7 +155,7 @@ impl<'a> QuestionLog<'a> {
         }
     }
 
-    /// For a plan that is right only if it returns `expected` rows: how many it has returned. None: it has not run yet.
+    /// How many rows a plan returned that is only correct with `expected` rows. `None` if it has not run yet.
     pub fn rows_returned(&self, expected: u64) -> Option<u64> {
         let returned = self.answers.returned.get(self.attempts.get()).copied();
         match returned {
@@ -165,7 +165,7 @@ impl<'a> QuestionLog<'a> {
         returned
     }
 
-    /// The first of so many numbers.
+    /// Takes `count` consecutive numbers from a sequence, and returns the first.
     pub fn numbers(&self, sequence: Sequence, count: u64) -> Result<u64, Refusal> {
         let question = Question::Numbers { sequence, count };
         match self.ask(question, false)? {

@@ -20,20 +20,20 @@ use crate::sharding::table;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, owners};
 
-/// Keys in one statement: servers give up to look for many more by an index.
+/// The most keys in one statement. With many more, MySQL stops using an index for them.
 const KEYS_PER_STATEMENT: usize = 1_000;
 
 /// What a statement does to the rows of one of its tables.
 pub struct Change<'s, 'a> {
     pub statement: &'s Statement<'a>,
     used: &'s RoutedTable<'a>,
-    /// The columns that tell a row apart, and its shard.
+    /// The columns that identify a row and its shard.
     identity: Vec<String>,
-    /// The columns that get values.
+    /// The columns that the statement assigns, with their expressions.
     assigned: Vec<(Vec<u8>, NodeId)>,
-    /// Those of them whose values are asked for.
+    /// The indexes in `assigned` of the values that the locking query computes.
     asked: Vec<usize>,
-    /// How the query for its rows locks them, and what it reads besides.
+    /// The locking clauses for the query that finds the rows.
     pub locks: Locks,
 }
 
@@ -42,7 +42,7 @@ pub struct Change<'s, 'a> {
 pub struct MatchedRow<'a> {
     identity: &'a [Vec<u8>],
     asked: &'a [Vec<u8>],
-    /// The columns that were asked for besides.
+    /// The values of the extra columns that the caller requested.
     pub more: &'a [Vec<u8>],
 }
 
@@ -69,7 +69,7 @@ pub fn is_joined(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
 }
 
 impl<'s, 'a> Change<'s, 'a> {
-    /// The new values of columns that `is_needed` names will be known.
+    /// Analyses the change to one table. The locking query computes new values for the columns `is_needed` selects.
     pub fn of(
         statement: &'s Statement<'a>,
         all: &[RoutedTable<'_>],
@@ -107,7 +107,7 @@ impl<'s, 'a> Change<'s, 'a> {
         matches!(self.statement.kind(), NodeKind::Delete { .. })
     }
 
-    /// Servers assign from left to right, and the next value sees the one before: those that are asked for do not.
+    /// Refuses a value that reads an earlier assignment: MySQL assigns in order, but the locking query sees old values.
     pub fn check_order(&self) -> Result<(), Refusal> {
         let Statement {
             tree, sql, names, ..
@@ -165,7 +165,7 @@ impl<'s, 'a> Change<'s, 'a> {
         Ok(Query::of(statement.tree, statement.sql, query, items))
     }
 
-    /// Reads the answer to that query, which has `more` further columns.
+    /// Parses the result of [`Change::rows_query`], which has `more` extra columns.
     pub fn matched(
         &self,
         rows: &'a [Vec<Vec<u8>>],
@@ -181,7 +181,7 @@ impl<'s, 'a> Change<'s, 'a> {
             let (identity, rest) = row.split_at(self.identity.len());
             let (asked, more) = rest.split_at(self.asked.len());
             if identity.iter().all(|it| is_null(it)) {
-                // An outer join found none.
+                // An outer join matched no row of this table.
                 continue;
             }
             if identity.iter().any(|it| is_null(it)) {
@@ -200,7 +200,7 @@ impl<'s, 'a> Change<'s, 'a> {
         Ok(found)
     }
 
-    /// Other rows that have one of these values in a column.
+    /// Finds the rows, other than `rows`, that have one of `values` in `column`.
     pub fn others(
         &self,
         column: &str,
@@ -252,7 +252,7 @@ impl<'s, 'a> Change<'s, 'a> {
         })
     }
 
-    /// Asks for columns of the rows that the statement means, and locks them.
+    /// Builds the query that selects `list` from the rows that the statement matches, and locks them.
     fn query(&self, list: &[u8]) -> Result<Vec<u8>, Refusal> {
         let statement = self.statement;
         let tree = statement.tree;
@@ -285,7 +285,7 @@ impl<'s, 'a> Change<'s, 'a> {
         .concat())
     }
 
-    /// The tables. DELETE has partitions behind the alias, SELECT before it.
+    /// The FROM clause for the SELECT. DELETE has PARTITION after the alias, but SELECT needs it before.
     fn from(&self) -> Vec<u8> {
         let statement = self.statement;
         let tree = statement.tree;
@@ -315,7 +315,7 @@ impl<'s, 'a> Change<'s, 'a> {
         .concat()
     }
 
-    /// Where the row lies.
+    /// The row's current keyspace id.
     pub fn id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {
         self.id_with(|column| {
             let mut identity = self.identity.iter();
@@ -324,7 +324,7 @@ impl<'s, 'a> Change<'s, 'a> {
         })
     }
 
-    /// Where the row belongs afterwards.
+    /// The row's keyspace id after the change.
     pub fn new_id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {
         self.id_with(|column| {
             let mut identity = self.identity.iter();
@@ -334,15 +334,15 @@ impl<'s, 'a> Change<'s, 'a> {
         })
     }
 
-    /// Where a row with these values belongs.
+    /// The keyspace id of a row with these column values.
     fn id_with<'v>(&self, value: impl Fn(&str) -> Option<&'v [u8]>) -> Result<KeyspaceId, Refusal> {
         identity::id(self.statement, self.used, value)
     }
 
-    /// What the statement puts into a column of the row. None: it leaves it alone.
+    /// The value that the statement assigns to this column of the row. `None` if it does not assign the column.
     pub fn new_value<'v>(&'v self, row: &MatchedRow<'v>, column: &str) -> Option<&'v [u8]> {
         let is_it = |(name, _): &(Vec<u8>, NodeId)| name.eq_ignore_ascii_case(column.as_bytes());
-        // The last one counts.
+        // If a column is assigned twice, the last assignment wins.
         let index = self.assigned.iter().rposition(is_it)?;
         if let Some(place) = self.asked.iter().position(|it| *it == index) {
             return row.asked.get(place).map(Vec::as_slice);
@@ -365,7 +365,7 @@ impl<'s, 'a> Change<'s, 'a> {
         last.is_some_and(|(_, value)| self.statement.tree.kind(*value) == NodeKind::Default)
     }
 
-    /// The rows by their shards, as far as their keys tell.
+    /// Groups the rows by shard, as far as their keys determine it.
     fn groups<'r, 'f>(&self, rows: &'r [MatchedRow<'f>]) -> Vec<Vec<&'r MatchedRow<'f>>> {
         let mut groups: BTreeMap<Vec<usize>, Vec<&MatchedRow<'f>>> = BTreeMap::new();
         for row in rows {
@@ -384,7 +384,7 @@ impl<'s, 'a> Change<'s, 'a> {
         rows: &[MatchedRow<'_>],
     ) -> Result<impl Iterator<Item = Vec<u8>>, Refusal> {
         let count = match !self.asked.is_empty() && self.sets_unique()? {
-            // In their order, for each may need the place that another one leaves.
+            // Change one row at a time, in order: each may need a unique value that an earlier one gives up.
             true => 1,
             false => KEYS_PER_STATEMENT,
         };
@@ -395,7 +395,7 @@ impl<'s, 'a> Change<'s, 'a> {
         Ok(batches.into_iter().map(|rows| self.text(&rows)))
     }
 
-    /// Whether rows may be in the way of each other.
+    /// Whether the statement may assign a column of a unique key, so that its rows may conflict with each other.
     fn sets_unique(&self) -> Result<bool, Refusal> {
         let keys = &table::keys(self.statement, self.used)?.unique;
         let mut assigned = self.assigned.iter();
@@ -405,7 +405,7 @@ impl<'s, 'a> Change<'s, 'a> {
         }))
     }
 
-    /// Finds rows by what tells them apart.
+    /// A WHERE condition that matches these rows by their identifying columns.
     pub fn condition(&self, rows: &[&MatchedRow<'_>]) -> Vec<u8> {
         let deciding = self.used.sharding_columns();
         let rows: Vec<&[Vec<u8>]> = rows.iter().map(|it| it.identity).collect();
@@ -441,7 +441,7 @@ impl<'s, 'a> Change<'s, 'a> {
             false => self.values(rows, &alias),
         };
         let is_joined = is_joined(statement, self.used);
-        // The values that are left may read it, the keys do not.
+        // Keep the WITH clause only if a remaining assignment has a subquery. The key condition does not need it.
         let reads =
             self.assigned.iter().enumerate().any(|(index, (_, value))| {
                 !self.asked.contains(&index) && has_subquery(tree, *value)
@@ -483,7 +483,7 @@ impl<'s, 'a> Change<'s, 'a> {
         .concat()
     }
 
-    /// A table of the values that were asked for, joined by the rows' keys.
+    /// A derived table of the precomputed values, to be joined on the rows' keys.
     fn values(&self, rows: &[&MatchedRow<'_>], alias: &[u8]) -> Vec<u8> {
         let rows = rows.iter().map(|row| {
             let values = [row.identity, row.asked].concat();

@@ -18,7 +18,7 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
         ColumnValues { given, column }
     }
 
-    /// None for a row that does not name the column.
+    /// Each row's expression for the column. `None` for a row that gives no value.
     pub fn rows(&self) -> impl Iterator<Item = Option<NodeId>> {
         self.given
             .rows
@@ -29,7 +29,7 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
             })
     }
 
-    /// The statement with the text that `value` has for a row, by its index. It must have one for each row without the column.
+    /// Rewrites the INSERT with `value(row_index)` in this column. `value` must return one for each row that omits it.
     pub fn filled(
         &self,
         statement: &Statement<'_>,
@@ -53,7 +53,7 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
         {
             match child(NodeKind::Columns) {
                 Some(list) => append(&mut splices, list, &name),
-                // An invisible column is not among those that the rows have by default.
+                // An INSERT without a column list does not include invisible columns, so add an explicit list.
                 None => {
                     let names = self
                         .given
@@ -84,7 +84,7 @@ impl<'s, 'a> ColumnValues<'s, 'a> {
     }
 }
 
-/// Whether the expression is the column itself, or `LAST_INSERT_ID(column)`, by which an upsert reports the id of the row that it met.
+/// Whether the expression is the column, or `LAST_INSERT_ID(column)`, which an upsert uses to report the existing id.
 pub fn keeps_value(statement: &Statement<'_>, column: &[u8], value: NodeId) -> bool {
     let tree = statement.tree;
     let value = match tree.children(value).collect::<Vec<_>>()[..] {

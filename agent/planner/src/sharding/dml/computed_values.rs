@@ -14,7 +14,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::{Refusal, construct};
 
-/// So many are asked for by one query. They pass through a temporary table, which as one of InnoDB has 1,017 columns at most.
+/// The most values per query. They pass through a temporary table, and InnoDB allows at most 1,017 columns.
 const VALUES_PER_QUERY: usize = 250;
 
 /// The statement with these values as literals. None: there are no values.
@@ -61,7 +61,7 @@ pub fn with_literals(
     Ok(Some(splices.apply(statement.sql).bytes))
 }
 
-/// Whether it can be computed alone: not if it reads other columns of the row.
+/// Refuses an expression that cannot be evaluated separately, because it reads other columns of the row.
 fn check(statement: &Statement<'_>, value: NodeId) -> Result<(), Refusal> {
     let Statement { tree, names, .. } = statement;
     let mut nodes = tree.descendants(value);

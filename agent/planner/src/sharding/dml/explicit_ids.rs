@@ -17,8 +17,8 @@ use crate::sharding::table::{identity, keys, owners};
 
 const IDS_PER_QUERY: usize = 5_000;
 
-/// Whether a row of another shard, or one that the statement sends there, has the id of one of its rows. Without `given` rows,
-/// whether that may be so.
+/// Whether an id in the INSERT also belongs to a row in another shard, stored or newly inserted. Without `given` rows,
+/// whether that is possible.
 pub fn are_elsewhere(
     insert: &Insert<'_, '_>,
     primary: &TableVindex,
@@ -53,7 +53,7 @@ pub fn are_elsewhere(
     let shard_of = |id| owners(table, Destination::One(id));
     let (mut shards, mut is_repeated) = (BTreeMap::new(), false);
     for row in &given.rows {
-        // A sharding key that is still to be computed comes back here as a literal.
+        // Skip a sharding key that is not computed yet. The statement is planned again once it is a literal.
         if let (Key::Integer(id), Ok(place)) = (
             given.key(statement, row, &column.name),
             given.id(statement, row, primary),
@@ -89,7 +89,7 @@ pub fn are_elsewhere(
     Ok(false)
 }
 
-/// These columns of the rows that have one of `ids` in the first.
+/// Reads the columns `names` of the rows whose first such column is in `ids`.
 fn stored_rows<'a>(
     insert: &Insert<'_, 'a>,
     names: &[String],

@@ -47,7 +47,7 @@ impl<'s, 'a> InPlace<'s, 'a> {
     }
 }
 
-/// Whether a statement at this replica set would read a table as a union of shards, or fetch it.
+/// Whether running the statement on this replica set would need a union of shards, or a fetch from another one.
 fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
     all.iter().any(|table| {
         let is_here = |shard: &usize| table.keyspace.shards[*shard].set == set;
@@ -58,7 +58,7 @@ fn reads_other_shards(all: &[RoutedTable<'_>], set: usize) -> bool {
     })
 }
 
-/// The server that has all rows that change, each table's in one shard.
+/// The one server that has all affected rows, if each changed table needs only one shard.
 fn one_server(all: &[RoutedTable<'_>], changed: &[&RoutedTable<'_>]) -> Option<Target> {
     let mut target: Option<Target> = None;
     for used in changed {
@@ -72,7 +72,7 @@ fn one_server(all: &[RoutedTable<'_>], changed: &[&RoutedTable<'_>]) -> Option<T
         }
         target.get_or_insert(own);
     }
-    // No row changes, and a server that has the table says so.
+    // No row can match, so any server that has the table can answer.
     let any = || {
         changed
             .first()
@@ -81,8 +81,8 @@ fn one_server(all: &[RoutedTable<'_>], changed: &[&RoutedTable<'_>]) -> Option<T
     Some(target.unwrap_or_else(any))
 }
 
-/// The server and the tables of one text for each shard, where what it does there is what all do together: no limit counts over them, none reads what another one changes,
-/// and rows that change together lie together.
+/// The target and tables of one statement per shard, if the shards are independent: no LIMIT spans them, none reads
+/// what another changes, and rows that change together are in the same shard.
 fn for_each_shard<'a>(
     statement: &Statement<'_>,
     all: &[RoutedTable<'a>],
@@ -119,7 +119,7 @@ fn for_each_shard<'a>(
     None
 }
 
-/// The whole statement there. The tables that DELETE names in front of FROM follow those behind it.
+/// Rewrites the whole statement for one server. The tables before FROM in a DELETE are renamed like those after it.
 pub fn part(
     statement: &Statement<'_>,
     target: Target,

@@ -14,7 +14,7 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::select::target::Target;
 use crate::sharding::table::{RoutedTable, changed, path};
 
-/// Rows go to servers in statements of about so many bytes at most: they take no longer ones.
+/// The approximate size limit of one INSERT sent to a shard, because servers reject statements that are too long.
 const BLOCK_BYTES: usize = 4 << 20;
 
 /// An INSERT into a table of a sharded keyspace.
@@ -37,7 +37,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         })
     }
 
-    /// The shard of a table that lies in one.
+    /// The shard of a pinned table, or `None` if the table is not pinned.
     pub fn home(&self) -> Option<usize> {
         let first = self.table.shards.first().copied();
         first.filter(|_| self.vschema.pinned.is_some())
@@ -64,7 +64,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         self.query().is_some() && !self.table.is_copied && self.home().is_none()
     }
 
-    /// The client's own text, for the server with that shard.
+    /// Routes the client's whole statement to the server of that shard.
     pub fn whole(&self, shard: usize) -> Result<Route, Refusal> {
         let target = Target::at(&self.table.keyspace, shard);
         let part = target.part(self.statement, self.all, Some(shard))?;
@@ -84,7 +84,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         String::from_utf8_lossy(&self.table.name).into_owned()
     }
 
-    /// The rows of a shard, in statements that are not too long.
+    /// Splits the rows for one shard into statements of limited size.
     pub fn blocks(
         &self,
         given: &InsertRows<'_>,
@@ -108,7 +108,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         Ok(())
     }
 
-    /// The statement for a shard, with these rows of VALUES or with all.
+    /// The INSERT for one shard, with only these VALUES rows, or with all for `None`.
     pub fn part(
         &self,
         given: &InsertRows<'_>,
@@ -124,7 +124,7 @@ impl<'s, 'a> Insert<'s, 'a> {
                 .child(tree.root(), |it| it == NodeKind::Columns)
                 .is_none()
             {
-                // Should somebody change the table meanwhile, the values still go where they were read from.
+                // Add a column list, so that values reach the expected columns even if the table is altered meanwhile.
                 let list: Vec<_> = given.names.iter().map(|it| quoted(it)).collect();
                 let table = statement.names.table(self.table.id).node;
                 let list = [&b" ("[..], &list.join(&b", "[..]), b")"].concat();
@@ -138,8 +138,8 @@ impl<'s, 'a> Insert<'s, 'a> {
         Ok(target.spliced(statement, splices))
     }
 
-    /// What puts the statement's tables at their places. That takes several passes over all its rows, for each shard again, so it is
-    /// skipped where the rows are replaced anyway and nothing else can name a table.
+    /// The edits that rewrite the statement's table names for a shard. They take several passes over all rows for each
+    /// shard, so they are skipped if the rows are replaced anyway and nothing else can name a table.
     fn splices(
         &self,
         target: &Target,
@@ -162,7 +162,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         Ok(splices)
     }
 
-    /// `new.column`, where the rows are called so and their columns as those of the table.
+    /// Whether `value` is `new.column`, where `new` is the row alias and has no column list of its own.
     fn is_of_new_row(&self, value: NodeId, column: &[u8]) -> bool {
         let tree = self.statement.tree;
         let Some(alias) = tree.child(tree.root(), |it| it == NodeKind::RowAlias) else {
@@ -182,7 +182,7 @@ impl<'s, 'a> Insert<'s, 'a> {
         }
     }
 
-    /// ON DUPLICATE KEY UPDATE may set a key to that of the new row, which is meant for the same shard.
+    /// Refuses ON DUPLICATE KEY UPDATE of a vindex column, except to the new row's value, which maps to the same shard.
     pub fn check_duplicates(&self) -> Result<(), Refusal> {
         let tree = self.statement.tree;
         let Some(changes) = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate) else {
@@ -197,7 +197,7 @@ impl<'s, 'a> Insert<'s, 'a> {
                     .to_ascii_lowercase()
             };
             let column = sides.next().map(name).unwrap_or_default();
-            // What leads to rows follows them; see `duplicate_key`.
+            // Owned lookup vindexes may change, because their entries are updated too; see `duplicate_key`.
             let others = self.vschema.vindexes.iter().filter(|it| !it.is_owned);
             let mut keys = others.clone().flat_map(|it| &it.columns);
             let Some(key) = keys.find(|it| it.as_bytes().eq_ignore_ascii_case(&column)) else {
@@ -221,7 +221,7 @@ impl<'s, 'a> Insert<'s, 'a> {
     }
 }
 
-/// These steps, and then the parts that make the client's count.
+/// A route that runs `steps`, and then `parts`, whose affected rows are reported to the client.
 pub fn with_steps(mut steps: Vec<WriteStep>, mut parts: Vec<Part>) -> Route {
     if steps.is_empty() {
         return match parts.len() {

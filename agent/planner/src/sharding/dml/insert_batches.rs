@@ -21,7 +21,7 @@ use crate::sharding::table::{self, identity};
 
 const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 4_096;
-/// With so many sampled rows for each range, hardly any is twice as large as planned.
+/// With this many sampled rows per range, a range is rarely twice as large as planned.
 const SAMPLES_PER_RANGE: usize = 16;
 /// Each division adds conditions, so this bounds how often a range is divided again.
 const CONDITIONS_MAX: usize = 100;
@@ -31,7 +31,7 @@ pub struct Batches<'s, 'a> {
 }
 
 impl<'s, 'a> Batches<'s, 'a> {
-    /// None: the statement needs all its rows at once.
+    /// `None` if the statement cannot be split into batches.
     pub fn of(insert: &'s Insert<'s, 'a>) -> Option<Self> {
         let statement = insert.statement;
         let source = SourceQuery::of(insert)?;
@@ -53,7 +53,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         is_possible.then_some(Batches { source })
     }
 
-    /// With more rows the statement is divided. Joins and groups get more room, because each batch may repeat much of their work.
+    /// The row count above which the statement is split: higher for joins and groups, as batches may repeat much work.
     pub fn rows_max(&self) -> usize {
         let source = self.source;
         let is_scan =
@@ -62,7 +62,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         ROWS_ASKED_MAX.min(batches * source.insert.statement.catalog.batch_rows())
     }
 
-    /// None: no column divides the rows.
+    /// One step for each batch. `None` if no column can split the rows.
     pub fn steps(&self) -> Result<Option<Vec<WriteStep>>, Refusal> {
         let statement = self.source.insert.statement;
         let (columns, is_descending) = self.columns()?;
@@ -91,8 +91,8 @@ impl<'s, 'a> Batches<'s, 'a> {
         Ok(None)
     }
 
-    /// Without locks, another session may change a row between two batches. It would be copied twice or never if that moved it to
-    /// another range, so only the primary key divides then.
+    /// Whether rows cannot move between ranges of this column. Without locks, another session could update a row
+    /// between batches, and it would be copied twice or never, so only a primary key column is safe then.
     fn keeps_rows_in_range(&self, column: SourceColumn<'_, '_>) -> Result<bool, Refusal> {
         let statement = self.source.insert.statement;
         if statement.catalog.locks_sources() {
@@ -102,7 +102,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         Ok(key.is_some_and(|it| it.has(&column.column.name)))
     }
 
-    /// The columns whose ranges keep the order of the rows and divide no group, best first, and whether that order descends.
+    /// The columns whose ranges keep the row order and split no group, best first, and whether the order is descending.
     fn columns(&self) -> Result<(Vec<SourceColumn<'s, 'a>>, bool), Refusal> {
         let source = self.source;
         let Insert { statement, all, .. } = source.insert;
@@ -151,14 +151,14 @@ impl<'s, 'a> Batches<'s, 'a> {
         columns.retain(|it| {
             sorts_as_it_compares(it.column) && required.iter().all(|all| all.contains(it))
         });
-        // The few rows of a reference table would divide unevenly.
+        // Try columns of reference tables last: their few rows would give uneven ranges.
         columns.sort_by_key(|it| it.table.is_copied);
         let is_descending =
             sort.is_some_and(|it| tree.kind(it) == NodeKind::Sort { descending: true });
         Ok((columns, is_descending))
     }
 
-    /// Ascending values of the column, each above the lowest that was sampled, so that every range has fewer rows than the whole.
+    /// A column's range bounds, ascending. Each exceeds the lowest sampled value, so no range covers all the rows.
     fn bounds(&self, column: SourceColumn<'_, '_>) -> Result<Vec<&'a [u8]>, Refusal> {
         let statement = self.source.insert.statement;
         let name = self.name(column, &column.column.name);
@@ -171,7 +171,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         let counted = statement.questions.rows(counting)?;
         let count = parse(counted.first().and_then(|it| it.first()))?;
         let ranges = (2 * count / self.rows_max()).clamp(RANGES_MIN, RANGES_MAX);
-        // Unlike RAND(), a checksum may be computed in each shard.
+        // Sample by a checksum: unlike RAND(), it can be computed in each shard.
         let key = table::keys(statement, column.table)?.primary();
         let others = key
             .into_iter()
@@ -182,7 +182,7 @@ impl<'s, 'a> Batches<'s, 'a> {
             .map(|it| [b"CRC32(", &it[..], b")"].concat())
             .collect();
         let one_in = (count / (ranges * SAMPLES_PER_RANGE)).max(1) | 1;
-        // The rank is needed because only a server knows the collation, and an answer has no order.
+        // Ask for each value's rank, because only MySQL knows the collation, and the result rows come in no order.
         let sql = [
             b"SELECT ",
             &name[..],
@@ -211,7 +211,7 @@ impl<'s, 'a> Batches<'s, 'a> {
         ))
     }
 
-    /// FROM and WHERE for the rows of the column's table that the query may read, and that have a value in it.
+    /// The FROM and WHERE clauses for the rows of the column's table that the query may read and where it is not NULL.
     fn rows_of_table(&self, column: SourceColumn<'_, '_>, name: &[u8]) -> Vec<u8> {
         let statement = self.source.insert.statement;
         let table = statement.text(statement.names.table(column.table.id).node);
@@ -227,14 +227,14 @@ impl<'s, 'a> Batches<'s, 'a> {
         text
     }
 
-    /// A column of the same table, as the query can name it.
+    /// The name of `column`, qualified by the alias of the table that `beside` belongs to.
     fn name(&self, beside: SourceColumn<'_, '_>, column: &str) -> Vec<u8> {
         let alias = identity::alias(self.source.insert.statement, beside.table);
         [&alias[..], b".", &quoted(column.as_bytes())].concat()
     }
 }
 
-/// Not so an ENUM, a long text, of which a server sorts only the beginning, or a TIMESTAMP, whose local time repeats an hour each year.
+/// Whether ORDER BY agrees with `<`. Not for ENUM, long text (sorted by prefix) or TIMESTAMP (an hour repeats yearly).
 fn sorts_as_it_compares(column: &Column) -> bool {
     match column.kind {
         ColumnKind::Integer { .. } | ColumnKind::Decimal | ColumnKind::Date => true,
@@ -248,7 +248,7 @@ fn parse(literal: Option<&Vec<u8>>) -> Result<usize, Refusal> {
     text.and_then(|it| it.parse().ok()).ok_or(Refusal::Confused)
 }
 
-/// The values that divide a sample, given with ranks from 1, into about so many ranges.
+/// Picks the values that split a sample, ranked from 1, into about `ranges` ranges.
 fn evenly_spaced(mut sample: Vec<(usize, &[u8])>, ranges: usize) -> Vec<&[u8]> {
     sample.sort_unstable();
     let places = (1..ranges).map(|it| it * sample.len() / ranges);
@@ -263,7 +263,7 @@ fn evenly_spaced(mut sample: Vec<(usize, &[u8])>, ranges: usize) -> Vec<&[u8]> {
     bounds.into_iter().map(|it| it.1).collect()
 }
 
-/// Conditions in ascending order, of which every value meets exactly one. NULL sorts first.
+/// One condition per range, in ascending order. Every value meets exactly one, and NULL meets the first.
 fn ranges(column: &[u8], bounds: &[&[u8]]) -> Vec<Vec<u8>> {
     let below = |bound: &[u8]| [column, b" < ", bound].concat();
     let from = |bound: &[u8]| [column, b" >= ", bound].concat();

@@ -12,7 +12,7 @@ use crate::sharding::table::identity::id_of;
 
 pub struct InsertRows<'a> {
     columns: &'a [Column],
-    /// Those that the rows have values for, in their order.
+    /// The columns that the rows have values for, in order.
     pub names: Vec<Vec<u8>>,
     pub rows: Vec<Row>,
     pub duplicates: Duplicates,
@@ -32,21 +32,21 @@ pub enum Duplicates {
 }
 
 pub struct Row {
-    /// With its parentheses; of SET all assignments.
+    /// The row with its parentheses, or all assignments of INSERT .. SET.
     pub node: NodeId,
     pub values: Vec<NodeId>,
 }
 
-/// What a row has in a column.
+/// A row's value for one column.
 #[derive(Clone, Copy)]
 pub enum Value<'a> {
     Given(NodeId),
-    /// It does not say; the table does, if that is known.
+    /// The row gives no value. Holds the column's default, if that is known.
     Default(Option<&'a str>),
 }
 
 impl<'a> InsertRows<'a> {
-    /// None: a query gives the rows.
+    /// Reads the rows of VALUES or SET. `None` for INSERT .. SELECT.
     pub fn of(statement: &Statement<'a>, table: &RoutedTable<'_>) -> Result<Option<Self>, Refusal> {
         let tree = statement.tree;
         let root = tree.root();
@@ -135,7 +135,7 @@ impl<'a> InsertRows<'a> {
         self.column(column)?.default.as_deref()
     }
 
-    /// What the row has in the column, as a literal. None: that is not known.
+    /// The row's value for the column as a literal, or `None` if it is unknown.
     pub fn literal<'s>(
         &self,
         statement: &'s Statement<'_>,
@@ -156,7 +156,7 @@ impl<'a> InsertRows<'a> {
         }
     }
 
-    /// The same, as the column stores it.
+    /// The row's value for the column as a vindex key, converted as the column would store it.
     pub fn key<'s>(&self, statement: &Statement<'s>, row: &Row, column: &str) -> Key<'s> {
         let Some(kind) = self.column(column).map(|it| it.kind) else {
             return Key::Anywhere;
@@ -172,7 +172,7 @@ impl<'a> InsertRows<'a> {
         })
     }
 
-    /// Where a vindex puts the row.
+    /// The keyspace id that a vindex computes for the row.
     pub fn id(
         &self,
         statement: &Statement<'_>,
@@ -183,7 +183,7 @@ impl<'a> InsertRows<'a> {
         for name in &vindex.columns {
             match self.key(statement, row, name) {
                 Key::Nowhere | Key::Anywhere => return Err(Refusal::NoKey(name.clone())),
-                // A server may cut it, and the rest would belong into another shard.
+                // MySQL may truncate the value, and the stored prefix would belong in another shard.
                 Key::Text(text) if self.column(name).is_some_and(|it| !it.holds(&text)) => {
                     return Err(Refusal::KeyTooLong(name.clone()));
                 }
@@ -197,7 +197,7 @@ impl<'a> InsertRows<'a> {
     }
 }
 
-/// The columns that are meant where none are named.
+/// The visible columns, which an INSERT without a column list fills.
 pub fn visible(columns: &[Column]) -> impl Iterator<Item = Vec<u8>> {
     let visible = columns.iter().filter(|it| it.is_visible);
     visible.map(|it| it.name.clone().into_bytes())

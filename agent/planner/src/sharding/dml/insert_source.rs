@@ -25,7 +25,7 @@ pub fn target_columns(insert: &Insert<'_, '_>) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// One SELECT, or TABLE.
+/// The query of an INSERT .. SELECT, if it is a single SELECT or TABLE statement.
 #[derive(Clone, Copy)]
 pub struct SourceQuery<'s, 'a> {
     pub insert: &'s Insert<'s, 'a>,
@@ -54,8 +54,8 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
         Some(SourceQuery { insert, block })
     }
 
-    /// Whether its rows are those of several queries that each read a part of its tables' rows, provided that no group and no set of
-    /// rows that DISTINCT takes as equal is divided.
+    /// Whether the query can be run separately on parts of its tables' rows with the same total result, provided that
+    /// no group and no set of DISTINCT duplicates is split.
     pub fn is_divisible(self) -> bool {
         let statement = self.insert.statement;
         let tree = statement.tree;
@@ -77,7 +77,7 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
         matches!(kind, NodeKind::Select { distinct: true, .. })
     }
 
-    /// The expressions of GROUP BY that are certain. None: it has no such clause.
+    /// The GROUP BY expressions that can be resolved unambiguously. `None` if the query has no GROUP BY.
     pub fn groups(self) -> Option<Vec<NodeId>> {
         let statement = self.insert.statement;
         let tree = statement.tree;
@@ -110,7 +110,7 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
         if !items.is_empty() && !items.iter().take(place + 1).any(is_star) {
             return self.column_at(value_of(tree, *items.get(place)?));
         }
-        // `*` or `t.*` at the beginning, or TABLE.
+        // Handle a leading `*` or `t.*`, or a TABLE statement.
         let table = match (items.first(), &self.block.tables[..]) {
             (Some(first), _) if !is_star(first) => return None,
             (_, [only]) => *only,
@@ -144,7 +144,7 @@ impl<'s, 'a> SourceQuery<'s, 'a> {
             .map(|it| it.id)
     }
 
-    /// The column that an expression is.
+    /// The source column, if the expression is a plain column reference.
     pub fn column_at(self, node: NodeId) -> Option<SourceColumn<'s, 'a>> {
         let statement = self.insert.statement;
         let Owner::Table(table) = statement.names.column(node)?.owner else {

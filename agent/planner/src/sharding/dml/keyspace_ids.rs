@@ -13,7 +13,7 @@ use crate::sharding::plan::query::Item;
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, stored_literal};
 
-/// Where each row lies. All vindexes have to agree, for rows are looked for by any of them.
+/// The keyspace id of each row. All vindexes must agree on it, because a query may use any of them.
 pub fn of_rows(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
@@ -39,7 +39,7 @@ pub fn of_rows(
         for (row, id) in given.rows.iter().zip(&ids) {
             match given.id(insert.statement, row, vindex) {
                 Ok(other) if other == *id => {}
-                // Nobody finds it by NULL.
+                // A NULL is fine: no query finds a row by NULL.
                 Err(Refusal::NullKey(_)) => {}
                 Ok(_) => return construct(disagreement(vindex)),
                 Err(refusal) => return Err(refusal),
@@ -49,7 +49,7 @@ pub fn of_rows(
     Ok(ids)
 }
 
-/// The server's own error for a key that is too large for its column, in place of the planner's.
+/// Replaces the planner's refusal by MySQL's own error if the key is out of range for its column.
 fn explain(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
@@ -81,7 +81,7 @@ fn explain(
     }
 }
 
-/// The ids that the vindex has for the value of each row. Values that are NULL have none.
+/// The keyspace ids that the lookup vindex has for each row's value. A NULL has none.
 fn found(
     insert: &Insert<'_, '_>,
     vindex: &TableVindex,
@@ -141,7 +141,7 @@ fn found(
     Ok(ids)
 }
 
-/// Where the rows lie whose primary vindex is a table.
+/// The keyspace id of each row, for a table whose primary vindex is a lookup.
 fn places(
     insert: &Insert<'_, '_>,
     primary: &TableVindex,
@@ -161,7 +161,7 @@ fn places(
     ids.collect()
 }
 
-/// Refuses rows that would not be found by a vindex that another table keeps up.
+/// Refuses rows that a lookup vindex owned by another table does not map to their keyspace id.
 fn verify(
     insert: &Insert<'_, '_>,
     vindex: &TableVindex,

@@ -11,7 +11,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
 
-/// The default is FOR UPDATE on the outermost block alone.
+/// The locking clauses for a query. The default is FOR UPDATE on the outermost block only.
 #[derive(Default)]
 pub struct Locks {
     nested: Splices,
@@ -19,7 +19,7 @@ pub struct Locks {
 }
 
 impl Locks {
-    /// As the statement itself would lock: the changed table exclusively, and all others shared.
+    /// The locks that the write itself would take: exclusive on the changed table, and shared on all others.
     pub fn like_the_write(
         statement: &Statement<'_>,
         all: &[RoutedTable<'_>],
@@ -39,19 +39,19 @@ impl Locks {
         Locks { nested, outermost }
     }
 
-    /// The text of a node, with the clauses of the queries in it.
+    /// The text of a node, with locking clauses added to its subqueries.
     pub fn text(&self, statement: &Statement<'_>, node: NodeId) -> Vec<u8> {
         let span = statement.tree.span(node);
         self.nested.within(statement.sql, span).bytes
     }
 
-    /// What ends the whole query.
+    /// The locking clause for the end of the outermost query.
     pub fn clause(&self) -> &[u8] {
         self.outermost.as_deref().unwrap_or(b" FOR UPDATE")
     }
 }
 
-/// Whether any block may get a locking clause. A recursive query takes none, and neither do the server's own tables.
+/// Whether every query block may get a locking clause. Recursive queries and MySQL's system tables allow none.
 pub fn may_lock_every_block(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let Statement { tree, names, .. } = statement;
     let tables = names.tables.iter();
@@ -80,7 +80,7 @@ fn in_queries(
         if tree.children(block.query).any(|it| it == block.node) {
             splices.insert(tree.span(block.query).end, " FOR SHARE");
         } else {
-            // A clause behind a UNION would lock only its last part.
+            // Use parentheses: a clause after a UNION would lock only its last SELECT.
             splices.insert(tree.span(block.node).start, "(");
             splices.insert(tree.span(block.node).end, " FOR SHARE)");
         }

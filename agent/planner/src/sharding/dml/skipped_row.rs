@@ -17,7 +17,7 @@ pub struct Duplicate {
     pub key: Vec<String>,
     pub values: Vec<Vec<u8>>,
     pub id: KeyspaceId,
-    /// The table has this key itself, and not only through a lookup vindex.
+    /// Whether this is a unique key of the table itself, and not only a lookup vindex.
     pub is_own_key: bool,
 }
 
@@ -52,7 +52,7 @@ pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Write
     else {
         return Ok(Vec::new());
     };
-    // This is the other row's entry, which exists already.
+    // Inserting the other row's lookup entry, which already exists, raises the warning.
     let entries = Vec::from_iter(entry(statement, vindex, &values, &duplicate.id)?);
     let kind = match is_apart(statement, table, lookup) {
         true => StepKind::Lookup,

@@ -21,7 +21,7 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::literal::stored_literal;
 use crate::sharding::table::identity::{condition, id_of};
 
-/// The server compares each row of an answer with each of a page.
+/// Pages are small, because MySQL compares each result row with every row of the page.
 const PAGE_ROWS: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,13 +32,13 @@ pub enum Side {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Problem {
-    /// A row has no entry.
+    /// A row of the owner table has no lookup entry.
     Missing,
-    /// The entry for a row's unique value points elsewhere.
+    /// The entry for a row's unique value points to another keyspace id.
     Wrong,
     /// A unique value has an entry and no row.
     Orphan,
-    /// Another row has, or may have, the same unique value. Only a person can choose between them.
+    /// Another row has, or may have, the same unique value. An operator must choose between them.
     Duplicate,
 }
 
@@ -51,7 +51,7 @@ pub struct Fault {
 pub struct LookupCheck {
     lookup: Lookup,
     primary: TableVindex,
-    /// These two by [`Side`].
+    /// The owner and the lookup table. This field and the next are indexed by [`Side`].
     tables: [CheckedTable; 2],
     selected: [Selected; 2],
 }
@@ -59,7 +59,7 @@ pub struct LookupCheck {
 struct Selected {
     key: Vec<Column>,
     values: Vec<Column>,
-    /// Those that give the keyspace id.
+    /// The columns that determine the keyspace id.
     place: Vec<Column>,
 }
 
@@ -97,7 +97,7 @@ fn leads_to(entry: &CheckedRow, row: &CheckedRow) -> bool {
 }
 
 impl LookupCheck {
-    /// An answer with so many rows may be incomplete.
+    /// A result with this many rows may be incomplete.
     pub const ROWS_MAX: usize = 50 * PAGE_ROWS;
 
     /// `tables` are the owner, with its `primary` vindex, and the table of `vindex`.
@@ -131,13 +131,13 @@ impl LookupCheck {
         }
     }
 
-    /// Otherwise an entry may serve a row that no search of the owner finds by its value.
+    /// Whether both tables compare values alike. Otherwise an entry may serve a row that a search by its value misses.
     fn compares_alike(&self) -> bool {
         let mut pairs = self.selected[0].values.iter().zip(&self.selected[1].values);
         !self.lookup.is_of_loose_text && pairs.all(|(one, other)| one.collation == other.collation)
     }
 
-    /// `shard` is one of [`CheckedTable::shards`].
+    /// The query for the page after `last`. `shard` is one of [`CheckedTable::shards`].
     pub fn page(&self, side: Side, shard: &str, last: Option<&CheckedRow>) -> String {
         let (table, selected) = (self.table(side), self.selected[side as usize].list());
         let after = last
@@ -180,12 +180,12 @@ impl LookupCheck {
         })
     }
 
-    /// A row with a NULL has no entry.
+    /// Whether none of the row's vindex values is NULL. A row with a NULL has no lookup entry.
     pub fn has_values(row: &CheckedRow) -> bool {
         !row.values.iter().any(|it| is_null(it))
     }
 
-    /// The entry that leads to a row.
+    /// The lookup entry that an owner row should have.
     fn entry(&self, row: &CheckedRow) -> Result<Entry, Refusal> {
         let unfit = || {
             Refusal::Definition(format!(
@@ -213,7 +213,7 @@ impl LookupCheck {
         written(self.lookup.to_value(&id)?)
     }
 
-    /// The rows of `from` that meet `filter`, each compared with all of `values`.
+    /// A query for the rows of `from` that meet `filter`, with a flag for each of `values`, set if the row equals it.
     fn query(&self, side: Side, from: &str, filter: &str, values: &[Entry]) -> String {
         let (names, selected) = (self.names(side), self.selected[side as usize].list());
         let equals = values
@@ -234,7 +234,7 @@ impl LookupCheck {
             .collect()
     }
 
-    /// The query for the entries of these rows, of which there must be one at least.
+    /// The query for the lookup entries of `rows`, which must not be empty.
     pub fn entries_of(&self, rows: &[CheckedRow]) -> Result<String, Refusal> {
         let entries: Vec<Entry> = rows
             .iter()
@@ -250,13 +250,13 @@ impl LookupCheck {
         ))
     }
 
-    /// The query for their rows in `from`: all with a unique value, or else the same rows again.
+    /// The query for owner rows in `from`: all with these values if the lookup is unique, or else the same rows again.
     pub fn owners_of(&self, from: &str, rows: &[CheckedRow]) -> String {
         let values = Vec::from_iter(rows.iter().map(|it| it.values.clone()));
         let filter = match self.lookup.is_unique {
             true => any_of(&self.names(Side::Owner), &values),
             false => {
-                // In `(a, b) IN (...)`, MySQL does not take a number for the member of an ENUM.
+                // Use OR: in `(a, b) IN (...)`, MySQL does not match a number with an ENUM member.
                 let keys = rows
                     .iter()
                     .map(|it| any_of(&self.tables[0].key, std::slice::from_ref(&it.key)));
@@ -266,7 +266,7 @@ impl LookupCheck {
         self.query(Side::Owner, from, &filter, &values)
     }
 
-    /// The shards of the owner that decide about suspects from `shard`.
+    /// The owner's shards that must be read with locks to recheck suspect rows from `shard`.
     pub fn shards_to_lock(&self, shard: &str) -> Vec<String> {
         match self.lookup.is_unique {
             true => self.tables[0].shards(),
@@ -274,7 +274,7 @@ impl LookupCheck {
         }
     }
 
-    /// Those of a page that have no counterpart in the answer of the other table.
+    /// The rows of a page that have no counterpart in `others`, the result from the other table.
     pub fn suspects(side: Side, page: Vec<CheckedRow>, others: &[CheckedRow]) -> Vec<CheckedRow> {
         let is_alone = |(index, row): &(usize, CheckedRow)| {
             !equal_to(*index, others).any(|it| side == Side::Lookup || leads_to(it, row))
@@ -286,7 +286,7 @@ impl LookupCheck {
             .collect()
     }
 
-    /// Decides by the locked answers to [`Self::owners_of`] and [`Self::entries_of`].
+    /// Determines the real faults among `suspects`, from locking reads of [`Self::owners_of`] and [`Self::entries_of`].
     pub fn faults(
         &self,
         side: Side,
@@ -323,7 +323,7 @@ impl LookupCheck {
         suspects.iter().enumerate().filter_map(fault).collect()
     }
 
-    /// The statements that repair all but duplicates, in the transaction that holds the locks.
+    /// The statements that repair all faults but duplicates. They must run in the transaction that holds the locks.
     pub fn repairs(&self, faults: &[Fault]) -> Result<Vec<String>, Refusal> {
         let (table, from, to) = (
             self.tables[1].path(),
@@ -394,7 +394,7 @@ mod tests {
         .unwrap()
     }
 
-    /// Rows with the suspect's value, one letter for the id of each.
+    /// Builds rows with the suspect's value. Each letter of `ids` is one row's keyspace id.
     fn rows(ids: &str) -> Vec<CheckedRow> {
         let row = |id| CheckedRow {
             id: Some(if id == b'*' {
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_locked_rows_decide_about_a_suspect() {
+    fn a_suspect_row_is_a_fault_only_if_the_locking_reads_confirm_it() {
         use Problem::*;
         let (unique, shared) = (
             check("lookup_unique", "utf8mb4_bin"),
@@ -428,7 +428,7 @@ mod tests {
             (&looser, Side::Owner, "a", "b", Some(Duplicate)),
             (&shared, Side::Owner, "ab", "b", Some(Missing)),
             (&unique, Side::Lookup, "", "a", Some(Orphan)),
-            // A writer was at work when the page was read.
+            // False alarms: a write was in progress when the page was read.
             (&unique, Side::Owner, "a", "a", None),
             (&unique, Side::Owner, "a", "*", None),
             (&unique, Side::Owner, "b", "b", None),

@@ -17,7 +17,7 @@ pub struct CheckedTable {
     pub columns: Vec<Column>,
     /// A unique key without NULLs, in the order of its index.
     pub key: Vec<String>,
-    /// The key ranges of its shards. Empty: it is not sharded.
+    /// The key ranges of the table's shards. Empty if it is not sharded.
     pub ranges: Vec<String>,
 }
 
@@ -25,13 +25,13 @@ pub struct CheckedTable {
 #[derive(Debug, Clone, Default)]
 pub struct CheckedRow {
     pub(super) key: Entry,
-    /// In the columns of the vindex.
+    /// The row's values in the vindex's columns.
     pub(super) values: Entry,
-    /// Those values, for people.
+    /// The vindex values, formatted for messages.
     pub shown: String,
-    /// Where a row is, or where an entry points.
+    /// The keyspace id of an owner row, or the one that a lookup entry points to.
     pub(super) id: Option<KeyspaceId>,
-    /// A digit for each row that was asked about: 1 if the server takes their values for equal.
+    /// One digit for each row that this one was compared with: 1 if MySQL considers their values equal.
     pub(super) equals: Vec<u8>,
 }
 
@@ -60,7 +60,7 @@ impl CheckedTable {
         text(&qualified(&self.keyspace, self.name.as_bytes()))
     }
 
-    /// Its name in each shard. A router uses no lookup for a statement that names one shard.
+    /// The table's name qualified with each shard. The router uses no lookup for a statement that names one shard.
     pub fn shards(&self) -> Vec<String> {
         let path = |range| {
             text(&qualified(
@@ -87,7 +87,7 @@ impl CheckedTable {
         names.iter().map(find).collect()
     }
 
-    /// An ENUM sorts by the numbers of its members, so a page has to begin at one of those.
+    /// The key's columns. An ENUM is read as its member number, because it sorts by that, and pages must start at one.
     pub(super) fn key_columns(&self) -> Result<Vec<Column>, Refusal> {
         let mut columns = self.find(&self.key)?;
         for column in columns.iter_mut().filter(|it| it.kind == ColumnKind::Named) {
@@ -96,7 +96,7 @@ impl CheckedTable {
         Ok(columns)
     }
 
-    /// The condition for the rows behind this one. MySQL would use no index for `(a, b) > (1, 2)`.
+    /// The condition for the rows after this one in key order. MySQL would use no index for `(a, b) > (1, 2)`.
     pub(super) fn after(&self, row: &CheckedRow) -> String {
         let parts = self.key.iter().zip(&row.key).rev();
         parts.fold("FALSE".to_owned(), |rest, (column, value)| {

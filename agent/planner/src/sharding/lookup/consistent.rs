@@ -35,14 +35,14 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::table::identity::condition;
 use crate::sharding::table::{RoutedTable, identity, stored, unknown};
 
-/// The keyspace id of an entry that exists only to be locked. These are arbitrary bytes, which are no text and no likely number.
+/// The keyspace id of an entry that is inserted only to take a lock. The bytes are arbitrary, and unlike any real id.
 const NO_ROW: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x68];
 
-/// An entry, and the one that is to take its place.
+/// A lookup entry, and the entry that replaces it.
 type Replacement = (Entry, Entry);
 
 impl Entries {
-    /// Plans their deletion, as far as they are orphans, for a transaction of its own. It waits for nobody: an orphan may stay.
+    /// Plans deleting the orphans among the entries, in a separate transaction. It waits for no lock, so some may stay.
     pub fn tidy(
         &self,
         options: &LexOptions,
@@ -58,7 +58,7 @@ impl Entries {
     }
 }
 
-/// `statement` names only the vindex's owner. Gives nothing if the vschema has changed so that there is no such lookup.
+/// Calls `then` with the lookup of the owner table that `statement` names. Returns nothing if it has left the vschema.
 fn with_lookup<T>(
     statement: &Statement<'_>,
     vindex: &str,
@@ -75,7 +75,7 @@ fn with_lookup<T>(
     consistent.map_or(Ok(Vec::new()), |it| then(&it))
 }
 
-/// For a table that shares a lookup, where the entry for `value` has [`ANY_SHARD`]: the ids of the owner's rows with that value.
+/// The keyspace ids of the owner's rows with `value`. A table sharing the lookup needs them for an [`ANY_SHARD`] entry.
 pub fn ids_in_owner(
     statement: &Statement<'_>,
     used: &RoutedTable<'_>,
@@ -115,7 +115,7 @@ pub struct ConsistentLookup<'s, 'a> {
 }
 
 impl<'s, 'a> ConsistentLookup<'s, 'a> {
-    /// None: the vindex is kept in the client's own transaction.
+    /// `None` if the lookup is maintained in the client's own transaction.
     pub fn of(
         statement: &'s Statement<'a>,
         used: &'s RoutedTable<'a>,
@@ -130,7 +130,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         })
     }
 
-    /// In the place of a deletion.
+    /// Steps that schedule these entries for deletion after the commit, instead of deleting them now.
     pub fn leave(&self, gone: &[Entry]) -> Vec<WriteStep> {
         let chunks = gone.chunks(ENTRIES_PER_STATEMENT);
         let steps =
@@ -138,7 +138,8 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         steps.collect()
     }
 
-    /// Inserts new entries, in the place of orphans with the same values. `leaving` is a condition for rows that give their value up, or empty.
+    /// Inserts new entries, replacing orphans with the same values. `leaving` matches the rows that give up their
+    /// value, or is empty.
     pub fn insert(&self, new: Vec<Entry>, leaving: &[u8]) -> Result<Vec<WriteStep>, Refusal> {
         let (mut steps, mut afterwards) = (Vec::new(), Vec::new());
         for new in new
@@ -149,7 +150,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             if orphans.is_empty() {
                 continue;
             }
-            // The server compares, by its collation.
+            // Let MySQL compare the entries, because only it knows their collation.
             let same = self.read(new, self.width() + 1, b"")?;
             let taken = orphans.iter().filter(|it| !same.contains(it));
             let old = self.entries(taken.cloned().collect());
@@ -164,7 +165,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         Ok(steps)
     }
 
-    /// The UPDATE that points these values to [`ANY_SHARD`]. None: the new ids are shorter than that, so the lookup's column may be too.
+    /// The UPDATE that points these values to [`ANY_SHARD`]. `None` if the new ids are shorter, as it may not fit.
     fn marking(&self, old: &[Entry], new: &[Entry]) -> Option<Vec<u8>> {
         let is_long = |entry: &Entry| {
             let id = entry
@@ -187,9 +188,9 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         Some(sql.concat())
     }
 
-    /// After the client's commit.
+    /// The steps, run after the client's commit, that delete orphans and resolve entries that have [`ANY_SHARD`].
     fn tidy(&self, gone: &[Entry]) -> Result<Vec<WriteStep>, Refusal> {
-        // A unique value may have another id by now.
+        // Match a unique value without its keyspace id, which may have changed by now.
         let width = self.width() + usize::from(!self.lookup.is_unique);
         let (mut old, settled) =
             self.orphans(self.read(gone, width, b" NOWAIT")?, b"", b" NOWAIT")?;
@@ -203,7 +204,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
     /// Locks a unique value until the transaction ends, whether the lookup has it or not. A locking read cannot do that for a value that is
     /// missing, so an entry is inserted and deleted again. `id` is that of the new row.
     pub fn lock(&self, values: &[&[u8]], id: &KeyspaceId) -> Result<(), Refusal> {
-        // Where ids are shorter than the placeholder, the lookup's column may be too.
+        // If keyspace ids are shorter than the placeholder, it may not fit the lookup's column.
         if !self.lookup.is_unique || id.as_bytes().len() < NO_ROW.len() {
             return Ok(());
         }
@@ -235,12 +236,12 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         self.statement.questions.lock_lookup(statements)
     }
 
-    /// Columns with values.
+    /// The number of value columns in the lookup table.
     fn width(&self) -> usize {
         self.lookup.from.len()
     }
 
-    /// Locks the rows that agree with one of these in so many columns.
+    /// Reads and locks the lookup rows that match one of `wanted` in their first `width` columns.
     fn read(&self, wanted: &[Entry], width: usize, wait: &[u8]) -> Result<&'a [Entry], Refusal> {
         let names: Vec<String> = columns(self.lookup).map(str::to_owned).collect();
         let wanted: Vec<&[Vec<u8>]> = wanted.iter().filter_map(|it| it.get(..width)).collect();
@@ -254,7 +255,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             b" FOR UPDATE",
             wait,
         ];
-        // The vindex's table has the values of its owner.
+        // The lookup table stores the owner's values, so read them with the owner's column types.
         let mut items = Item::all(self.used.columns(self.statement), &self.vindex.columns);
         items.resize(self.width(), Item::Computed(None));
         items.push(lookup::id_item(self.lookup));
@@ -263,7 +264,8 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
             .lookup_rows(Query::new(query.concat(), items))
     }
 
-    /// Those that lead to no row. Also each one with [`ANY_SHARD`] whose value exactly one row has, with the entry that leads there.
+    /// Returns the entries without an owner row, and a replacement for each [`ANY_SHARD`] entry whose value exactly one
+    /// row has.
     fn orphans(
         &self,
         found: &[Entry],
@@ -273,7 +275,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         let is_marked = |entry: &Entry| self.place(entry).is_some_and(|it| it == ANY_SHARD);
         let tells_apart = self.lookup.is_unique && (found.len() > 1 || found.iter().any(is_marked));
         let owners = self.owners(found, tells_apart, leaving, wait)?;
-        // A row that belongs to one entry keeps no other one that points to the same id.
+        // A row that matches one entry does not keep another entry alive that merely points to the same keyspace id.
         let only_row = |index: usize| match owners.get(&Some(index)).map(Vec::as_slice) {
             Some([id])
                 if is_marked(&found[index])
@@ -310,8 +312,8 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         Ok((orphans, settled))
     }
 
-    /// The ids of the rows with these values, by the index of their entry if `tells_apart`. The read locks, so that it meets a row whose
-    /// lookup is committed and which is not yet itself.
+    /// The keyspace ids of the owner rows with these values, by entry index if `tells_apart`. It is a locking read, so
+    /// that it also finds a row that is uncommitted although its lookup entry is committed.
     fn owners(
         &self,
         found: &[Entry],
@@ -380,7 +382,7 @@ impl<'s, 'a> ConsistentLookup<'s, 'a> {
         Ok(owners)
     }
 
-    /// The entries without their ids.
+    /// The entries' values, without their keyspace ids.
     fn values<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> Vec<&'e [Vec<u8>]> {
         entries.filter_map(|it| it.get(..self.width())).collect()
     }

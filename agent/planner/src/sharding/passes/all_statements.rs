@@ -12,7 +12,7 @@ use crate::sharding::{route, table};
 
 /// Removes the syntax that servers do not know, or in which a table cannot be replaced.
 pub fn plain_syntax(statement: &Statement<'_>) -> PassResult {
-    // No server knows `USE VINDEX (a)`, and every vindex that can narrow the shards does.
+    // Remove hints such as `USE VINDEX (a)`: MySQL does not know them, and the planner uses all usable vindexes anyway.
     let tree = statement.tree;
     let mut splices = Splices::default();
     for node in tree.descendants(tree.root()) {
@@ -20,7 +20,7 @@ pub fn plain_syntax(statement: &Statement<'_>) -> PassResult {
             splices.replace(tree.span(node), Vec::new());
         }
     }
-    // `TABLE t` has no place for a union of shards.
+    // The syntax `TABLE t` does not allow replacing `t` by a union of shards.
     if splices.is_empty()
         && statement
             .names
@@ -54,7 +54,7 @@ pub fn version_comments(statement: &Statement<'_>) -> PassResult {
     rewritten(without_version_marks(statement))
 }
 
-/// Whether it is a write whose plan may make a query of its clauses.
+/// Whether the statement is a write whose clauses the planner may copy into a SELECT.
 fn is_cut_into_clauses(statement: &Statement<'_>) -> bool {
     let (tree, root) = (statement.tree, statement.tree.root());
     match tree.kind(root) {

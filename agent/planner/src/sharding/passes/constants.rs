@@ -49,8 +49,8 @@ pub fn with_clock(statement: &Statement<'_>) -> Result<Option<Vec<u8>>, Refusal>
     }
 }
 
-/// Whether it is a write whose shards have to agree on the time: for NOW(), a stored function, a column's default, or a trigger of a
-/// reference table.
+/// Whether the statement is a write whose shards must use the same time: for NOW(), a stored function, a column's
+/// default, or a trigger of a reference table.
 pub fn stores_time(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let mut changed = changed(statement, all).peekable();
     let has_clock = |it: &Column| it.is_updated || it.default_expression.is_some();
@@ -67,7 +67,7 @@ fn clocks(statement: &Statement<'_>) -> Vec<(NodeId, Form)> {
         .collect()
 }
 
-/// Asks a server for these expressions, and puts their values in their places.
+/// Evaluates these expressions on a server, and replaces them by their values.
 fn with_values(
     statement: &Statement<'_>,
     found: &[(NodeId, Form)],
@@ -104,7 +104,7 @@ fn with_values(
     Ok(Some(splices.apply(sql).bytes))
 }
 
-/// The form of the value, if the node calls a function for the time at which the statement began.
+/// The encoding of the node's value, if it calls a function such as NOW() that returns the statement's start time.
 fn clock(statement: &Statement<'_>, node: NodeId) -> Option<Form> {
     let tree = statement.tree;
     if tree.function(node) != Some(Function::Other) {

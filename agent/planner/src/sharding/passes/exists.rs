@@ -22,7 +22,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     let queries = tests.filter_map(|it| tree.children(tree.children(it).next()?).next());
     let mut splices = Splices::default();
     for query in queries {
-        // With a LIMIT or a lock of its own, the query has more children than its SELECT.
+        // Skip a query with its own LIMIT or locking clause, which shows as further children beside its SELECT.
         let is_whole = |block: &&Block| tree.children(query).eq([block.node]);
         if let Some(block) = names.blocks.iter().find(is_whole)
             && matches!(tree.kind(block.node), NodeKind::Select { .. })
@@ -30,7 +30,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
             && Unit::of(statement, all, block, None).is_some()
         {
             splices.insert(tree.span(query).end, " LIMIT 1");
-            // No column of `SELECT *` is needed, and each would be shipped.
+            // EXISTS needs no columns, and `SELECT *` would transfer them all.
             let list = tree.child(block.node, |it| it == NodeKind::SelectList);
             if let Some(list) = list.filter(|it| statement.text(*it) == b"*") {
                 splices.replace(tree.span(list), " 1 ");

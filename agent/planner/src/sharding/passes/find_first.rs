@@ -52,7 +52,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     nested_writes(statement, Vec::new(), change.by_key(&rows)?, Vec::new())
 }
 
-/// Whether a SELECT computes what the statement would, and hides no error that a server has for it.
+/// Whether a SELECT would compute the same values as the write, and would hide none of MySQL's errors for it.
 fn means_the_same_as_select(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],

@@ -21,7 +21,7 @@ use crate::sharding::select::listing::{
 use crate::sharding::table::RoutedTable;
 
 const OPTION: &str = "SQL_CALC_FOUND_ROWS";
-/// MySQL takes these only in an outermost SELECT.
+/// The options that MySQL accepts only in an outermost SELECT.
 const OUTERMOST_OPTIONS: [&str; 4] = [OPTION, "HIGH_PRIORITY", "SQL_BUFFER_RESULT", "SQL_NO_CACHE"];
 
 /// Leaves the query unchanged if one server has to count while it answers.
@@ -48,7 +48,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     })
 }
 
-/// The page and the count, as a client would write them.
+/// The SQL of the page query and of the count query.
 fn queries<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<(Vec<u8>, Vec<u8>)> {
     let Statement { tree, sql, .. } = statement;
     let block = outermost_block(statement)?;
@@ -97,7 +97,7 @@ fn queries<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Option<(Ve
     Some((page.bytes, count.within(sql, whole).bytes))
 }
 
-/// Removes these words between SELECT and its list.
+/// Removes these options between SELECT and the select list.
 fn without_options(
     statement: &Statement<'_>,
     block: &Block,
@@ -116,7 +116,7 @@ fn without_options(
     splices
 }
 
-/// The number of columns of a select list. None: those of a `*` are not known.
+/// The number of columns of a select list. `None` if the columns of a `*` are unknown.
 fn width<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],

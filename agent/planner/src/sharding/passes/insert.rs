@@ -23,8 +23,8 @@ pub fn column_list(statement: &Statement<'_>) -> PassResult {
     rewritten(with_empty_list(statement))
 }
 
-/// `INSERT INTO t VALUES ()` and `INSERT INTO t () VALUES (1)` as `INSERT INTO t () VALUES ()` and `INSERT INTO t VALUES (1)`: a missing
-/// list means all columns, and an empty one none. None: the list is as the rows need it.
+/// Normalises the column list, so that a missing list means all columns and an empty list none: `INSERT INTO t VALUES
+/// ()` gets an empty list, and `INSERT INTO t () VALUES (1)` loses it. `None` if no change is needed.
 fn with_empty_list(statement: &Statement<'_>) -> Option<Vec<u8>> {
     let tree = statement.tree;
     let child = |kind| tree.child(tree.root(), |it| it == kind);
@@ -62,7 +62,7 @@ pub fn unknown_table(insert: &Insert<'_, '_>) -> PassResult {
         return Ok(Unchanged);
     }
     match insert.home().filter(|_| table.is_unlisted()) {
-        // Only the server knows all temporary tables.
+        // Pass an unknown table on to the server: it may be a temporary table, which only the server knows.
         Some(shard) => planned(insert.whole(shard)?),
         None => Err(Refusal::UnknownTable {
             keyspace: table.keyspace.name.to_owned(),

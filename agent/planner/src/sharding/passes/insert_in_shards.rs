@@ -39,7 +39,7 @@ pub fn run(insert: &Insert<'_, '_>) -> PassResult {
     ) {
         return planned(insert.whole(*shard)?);
     }
-    // Texts that are equal for DISTINCT may lie in different shards.
+    // Strings that DISTINCT treats as equal may be in different shards.
     if source.is_distinct() && !are_integers
         || !keys.iter().all(|(from, to)| keeps_values(from.column, to))
     {
@@ -98,7 +98,8 @@ fn is_integer(column: &Column) -> bool {
     matches!(column.kind, ColumnKind::Integer { .. })
 }
 
-/// With IGNORE or without strict mode, a server stores another value for one that does not fit, and that belongs into another shard.
+/// Whether every value of `from` fits `to`. Otherwise IGNORE or non-strict mode could store a value that belongs in
+/// another shard.
 fn keeps_values(from: &Column, to: &Column) -> bool {
     let fits = match (from.kind, to.kind) {
         (
@@ -131,7 +132,8 @@ fn unit<'s, 'a>(source: SourceQuery<'s, 'a>) -> Option<Unit<'s, 'a>> {
     (has_whole_groups && has_all_tables && source.is_divisible()).then_some(unit)
 }
 
-/// Whether a row may have NULL or 0 where that asks for a number: of the sequence, or of a shard for its sharding key.
+/// Whether a row may have NULL or 0 in a column that then needs a generated id: from the sequence, or for the sharding
+/// key.
 fn may_need_numbers(source: SourceQuery<'_, '_>, primary: &TableVindex) -> Result<bool, Refusal> {
     let Insert {
         statement, table, ..
@@ -147,7 +149,7 @@ fn may_need_numbers(source: SourceQuery<'_, '_>, primary: &TableVindex) -> Resul
         let Some(from) = source.copied_into(&target.name) else {
             return Ok(true);
         };
-        // A primary key has no NULL, and an index in which to look for 0.
+        // A primary key has no NULL, and its index makes the search for 0 cheap.
         let key = table::keys(statement, from.table)?.primary();
         let is_key = key.is_some_and(|it| it.has(&from.column.name))
             && (from.column.is_numbered || key.is_some_and(|it| it.columns.len() == 1));

@@ -88,7 +88,7 @@ fn with_rows(
     rewritten(splices.apply(statement.sql).bytes)
 }
 
-/// The query without the options that a server takes only from an outermost SELECT. None of them changes its rows.
+/// The query without the options that MySQL accepts only in an outermost SELECT. None of them changes its rows.
 fn without_options(query: &[u8], options: &LexOptions) -> Vec<u8> {
     const OPTIONS: [&[u8]; 3] = [
         b"HIGH_PRIORITY",
@@ -100,7 +100,7 @@ fn without_options(query: &[u8], options: &LexOptions) -> Vec<u8> {
     kept.flatten().copied().collect()
 }
 
-/// A server copies the empty text that stands for a wrong value of an ENUM, but takes it from no literal.
+/// Refuses an ENUM's empty error value: MySQL copies it between columns, but rejects it as a literal.
 pub fn check_copy<'v>(
     column: &Column,
     mut values: impl Iterator<Item = &'v [u8]>,
@@ -119,7 +119,7 @@ pub fn check_copy<'v>(
     }
 }
 
-/// Behind ON DUPLICATE KEY UPDATE the columns of the query can be named; of its values nothing is left but those.
+/// Refuses ON DUPLICATE KEY UPDATE that names columns of the query, because the query is replaced by its rows.
 fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
     let statement = insert.statement;
     let tree = statement.tree;
@@ -143,7 +143,7 @@ fn check_duplicates(insert: &Insert<'_, '_>) -> Result<(), Refusal> {
     }
 }
 
-/// The query with the locks that one server would take, so that it reads the latest rows and nobody changes them before they are copied.
+/// Adds locking clauses that match a single server's locks, so the latest rows are read and cannot change until copied.
 fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
     let Insert {
         statement,
@@ -153,7 +153,7 @@ fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
     } = insert;
     let tree = statement.tree;
     let has = |is_it: fn(NodeKind) -> bool| tree.child(query, is_it).is_some();
-    // A clause behind parentheses belongs to the block inside them, which takes no second one.
+    // A locking clause after parentheses applies to the SELECT inside them, which cannot have a second one.
     let is_locked_outside = has(|it| matches!(it, NodeKind::Lock { .. }))
         && !has(|it| matches!(it, NodeKind::Select { .. }));
     if may_lock_every_block(statement, all) && !is_locked_outside && !has(|it| it == NodeKind::Into)
@@ -167,7 +167,7 @@ fn with_locks(insert: &Insert<'_, '_>, query: NodeId) -> Vec<u8> {
     text
 }
 
-/// Whether FOR SHARE may stand behind the query.
+/// Whether FOR SHARE may be appended to the query.
 fn may_lock(insert: &Insert<'_, '_>, query: NodeId) -> bool {
     let Insert { statement, .. } = insert;
     let tree = statement.tree;

@@ -20,7 +20,7 @@ use crate::sharding::plan::{StepKind, WriteStep};
 use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table::{RoutedTable, only_changed};
 
-/// What leads to new rows.
+/// The steps that insert the lookup entries for new rows.
 pub fn inserted(
     insert: &Insert<'_, '_>,
     given: &InsertRows<'_>,
@@ -50,7 +50,7 @@ pub fn uncounted(sql: Vec<u8>) -> WriteStep {
     WriteStep::new(StepKind::Statement(sql), false)
 }
 
-/// Whether a statement changes what leads to the rows of this table.
+/// Whether a statement changes the lookup entries of this table's rows.
 pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let assigned = assigned(statement, used);
     let is_assigned = |column: &String| {
@@ -61,7 +61,7 @@ pub fn is_affected(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let Some(vschema) = used.table else {
         return false;
     };
-    // The id may be another one, though the shard is the same.
+    // A new sharding key may change the keyspace id in the entries, even if the shard stays the same.
     let moves = vschema
         .primary()
         .is_some_and(|it| it.columns.iter().any(is_assigned));
@@ -80,7 +80,7 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     };
     if let NodeKind::Update { ignore: true } | NodeKind::Delete { ignore: true } = statement.kind()
     {
-        // What leads to a row would change, and the row perhaps not.
+        // With IGNORE, a lookup entry could change although its row is skipped.
         return construct(format!(
             "UPDATE IGNORE or DELETE IGNORE on table {}, which owns lookup vindexes; remove IGNORE",
             String::from_utf8_lossy(&used.name)
@@ -132,11 +132,11 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     nested_writes(statement, steps, change.by_key(&rows)?, Vec::new())
 }
 
-/// One vindex, and the rows that change.
+/// The update of one lookup vindex for the rows that a statement changes.
 struct LookupUpdate<'s, 'a> {
     change: &'s Change<'s, 'a>,
     vindex: &'s TableVindex,
-    /// Those that were asked for with the rows.
+    /// The extra columns that were read with the rows.
     columns: &'s [String],
     rows: &'s [MatchedRow<'a>],
 }
@@ -144,12 +144,12 @@ struct LookupUpdate<'s, 'a> {
 /// The changes to the rows of a lookup table.
 #[derive(Default)]
 struct EntryChanges<'s, 'a> {
-    /// They lead to rows no more.
+    /// The entries that no longer point to a row.
     gone: Vec<Entry>,
-    /// The rows that they led to.
+    /// The rows that the `gone` entries pointed to.
     leaving: Vec<&'s MatchedRow<'a>>,
     new: Vec<Entry>,
-    /// The ids of rows whose entry stays.
+    /// The keyspace ids of rows whose entry stays.
     kept: BTreeSet<Vec<u8>>,
 }
 
@@ -192,7 +192,7 @@ impl<'s, 'a> LookupUpdate<'s, 'a> {
         Ok(changes)
     }
 
-    /// The ids at which other rows with such a value stay: what leads there has to stay, too. It may lead to nothing; that does no harm.
+    /// The keyspace ids whose entries must stay, as other rows there have the same value. A surplus entry does no harm.
     fn kept(&self) -> Result<BTreeSet<Vec<u8>>, Refusal> {
         let LookupUpdate { change, vindex, .. } = self;
         let mut kept = BTreeSet::new();

@@ -19,7 +19,7 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::table;
 use crate::sharding::table::{RoutedTable, only_changed, owners};
 
-/// Rows in one INSERT.
+/// The most rows in one INSERT.
 const ROWS_PER_STATEMENT: usize = 1_000;
 
 pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
@@ -90,7 +90,7 @@ fn check_table(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<(), 
     Ok(())
 }
 
-/// Refuses values that an INSERT would not store as they are.
+/// Refuses to move rows with values that an INSERT would not store unchanged.
 fn check_values(
     change: &Change<'_, '_>,
     stored: &[&Column],
@@ -120,7 +120,7 @@ fn check_values(
     Ok(())
 }
 
-/// The rows as they are after the UPDATE.
+/// The INSERT that stores the moved rows with their updated values.
 fn insertion(
     change: &Change<'_, '_>,
     columns: &[&Column],
@@ -155,7 +155,7 @@ fn insertion(
     .concat()
 }
 
-/// The time, in the precision of the column.
+/// CURRENT_TIMESTAMP with the column's fractional precision.
 fn now(column: &Column) -> Vec<u8> {
     debug_assert_eq!(column.kind, ColumnKind::DateTime);
     let precision = column

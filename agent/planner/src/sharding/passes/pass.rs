@@ -45,7 +45,7 @@ pub enum PassFunction {
     Insert(fn(&Insert<'_, '_>) -> PassResult),
     /// Those with VALUES or SET.
     Values(fn(&Insert<'_, '_>, &mut InsertRows<'_>) -> PassResult),
-    /// UPDATE and DELETE.
+    /// Walks an UPDATE or a DELETE.
     Change(fn(&Statement<'_>, &[RoutedTable<'_>]) -> PassResult),
 }
 
@@ -128,7 +128,7 @@ pub fn nested_writes(
     })
 }
 
-/// The parts of a plan as steps.
+/// Converts a route to steps whose affected rows count for the client.
 fn counted(route: Route) -> Vec<WriteStep> {
     let parts = match route {
         Route::One(part) => vec![part],

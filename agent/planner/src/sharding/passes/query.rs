@@ -10,7 +10,7 @@ use crate::sharding::select::target::Target;
 use crate::sharding::select::{automatic_keys, lists, reduce};
 use crate::sharding::table::RoutedTable;
 
-/// A named lock excludes nobody who asks another server for it.
+/// Refuses GET_LOCK() and its relatives in a query over several replica sets: a named lock only works on one server.
 pub fn named_locks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassResult {
     const FUNCTIONS: [&str; 5] = [
         "GET_LOCK",

@@ -79,7 +79,7 @@ pub fn insert_in_copies(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> 
     each(statement, insert.all, insert.table)
 }
 
-/// The statement with the expression of a default such as UUID() in its rows, so that it is computed once for all copies.
+/// Writes a default such as UUID() explicitly into the INSERT's rows, so that it is computed once for all copies.
 fn with_varying_default(insert: &Insert<'_, '_>, given: &InsertRows<'_>) -> Option<Vec<u8>> {
     let statement = insert.statement;
     insert.table.columns(statement).iter().find_map(|column| {
@@ -139,7 +139,7 @@ pub fn change_in_copies(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> P
     copied.map_or(Ok(Unchanged), |it| each(statement, all, it))
 }
 
-/// The same for each copy; the first one counts.
+/// Runs the statement on each shard's copy. Only the first one's affected rows are reported.
 fn each(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -154,7 +154,7 @@ fn each(
     planned(Route::Steps(steps.collect::<Result<_, Refusal>>()?))
 }
 
-/// Where the copies come from, if that is another table.
+/// The source table of a reference table, if it has one other than itself.
 fn source<'a>(vschema: &'a CompiledTable, copied: &RoutedTable<'_>) -> Option<&'a TableName> {
     let TableKind::Reference {
         source: Some(source),
@@ -175,7 +175,7 @@ fn rename(copied: &RoutedTable<'_>, source: &TableName) -> Rename {
     }
 }
 
-/// The client's statement with the source in place of the copies.
+/// Routes the client's statement to the reference table's source instead of its copies.
 fn at_source(statement: &Statement<'_>, copied: &RoutedTable<'_>) -> PassResult {
     let Some(source) = copied.table.and_then(|it| source(it, copied)) else {
         return Ok(Unchanged);

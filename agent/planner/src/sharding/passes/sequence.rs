@@ -21,10 +21,10 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, is_literal};
 use crate::sharding::table::{RoutedTable, changed};
 
-/// What a row of an INSERT says about its id.
+/// The auto-increment value that a row of an INSERT gives.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Id {
-    /// NULL, DEFAULT or 0.
+    /// NULL, DEFAULT or 0, so an id must be generated.
     Missing,
     Given(i128),
     Computed,
@@ -61,7 +61,7 @@ pub fn fill_ids(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResu
         Id::Given(id) => u64::try_from(*id).ok().filter(|it| *it > 0),
         _ => None,
     });
-    // Once the numbers are in the text, the sequence is past all its ids.
+    // If this INSERT already has its generated ids, the sequence is above all its ids and needs no raising.
     let is_numbered = questions.new_ids.borrow().is_some();
     if let Some(id) = largest
         .max()
@@ -83,7 +83,7 @@ pub fn fill_ids(insert: &Insert<'_, '_>, given: &mut InsertRows<'_>) -> PassResu
     let first = spacing.first_from(questions.numbers(sequence, count * spacing.increment)?);
     let mut next = (0..count).map(|it| first.saturating_add(it * spacing.increment));
     let last = next.clone().next_back().unwrap_or(first);
-    // With IGNORE or without strict mode, each shard would store the largest id again.
+    // Fail on overflow: with IGNORE or in non-strict mode, each shard would store the column's maximum again.
     if matches!(kind, Some(ColumnKind::Integer { max, .. }) if i128::from(last) > max) {
         return Err(Refusal::OutOfRange {
             column,
@@ -120,7 +120,7 @@ fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id
     // A sequence may also fill a DECIMAL or a text.
     let kind = kind.filter(|it| matches!(it, ColumnKind::Integer { .. }));
     if is_word && (kind.is_none() || insert.is_strict()) {
-        // It is no number: the server stores it as a text, or answers with error 1366.
+        // The value is not a number: MySQL stores it as text, or returns error 1366.
         return Id::Given(0);
     }
     let key = match is_word {
@@ -137,7 +137,7 @@ fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id
     }
 }
 
-/// Whether ON DUPLICATE KEY UPDATE may give a row another id than one of the statement's rows has.
+/// Whether ON DUPLICATE KEY UPDATE may set an id that none of the INSERT's rows has.
 fn updates_id(insert: &Insert<'_, '_>, column: &str) -> bool {
     let (statement, tree) = (insert.statement, insert.statement.tree);
     let changes = tree.child(tree.root(), |it| it == NodeKind::OnDuplicate);
@@ -160,7 +160,7 @@ fn updates_id(insert: &Insert<'_, '_>, column: &str) -> bool {
         })
 }
 
-/// For an UPDATE: has the sequence follow the ids that it sets.
+/// If an UPDATE sets the auto-increment column, raises the sequence above the new ids afterwards.
 pub fn follow_update(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
     for table in changed(statement, all) {
         let Some((_, column)) = table.sequence(statement) else {
@@ -219,7 +219,7 @@ pub fn next_value(statement: &Statement<'_>) -> PassResult {
     };
     let name = name.name_of(sql);
     let name = keyspace.spelling(&name);
-    // With a table's columns, the catalog learns whether the case of its name matters.
+    // Reading the table's columns also tells the catalog whether its name is case-sensitive.
     if keyspace.vschema.is_some_and(|it| it.is_in_doubt(&name))
         && catalog.columns(keyspace.name, &name).is_none()
     {
@@ -252,7 +252,7 @@ pub fn next_value(statement: &Statement<'_>) -> PassResult {
     planned(Route::One(Part::new(home.set, home.schema.clone(), sql)))
 }
 
-/// The number after NEXT, or 0 if it is no positive integer. None: it is another query.
+/// The number after NEXT, or 0 if it is not a positive integer. `None` for other queries.
 fn next_count(statement: &Statement<'_>) -> Option<u64> {
     let Statement { tree, sql, .. } = statement;
     let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;

@@ -32,7 +32,7 @@ use crate::sharding::table::{self, RoutedTable, identity};
 
 /// With many more keys in one statement, a server scans the table and locks all of it.
 const KEYS_MAX: usize = 1_000;
-/// After so many rounds, a round tries more rows than are missing, so that a long run of locked rows is passed quickly.
+/// After this many rounds, each round tries more rows than are missing, to get past many locked rows quickly.
 const EXACT_ROUNDS: usize = 16;
 const ROUNDS_MAX: usize = 256;
 
@@ -80,11 +80,11 @@ fn queue_of<'s, 'a>(
 struct Shape<'a> {
     block: &'a Block,
     lock: NodeId,
-    /// From the first table to the end of WHERE.
+    /// The SQL from the first table to the end of WHERE.
     source: Span,
-    /// Its ORDER BY, without the aliases and positions of the select list.
+    /// The ORDER BY clause, with aliases and positions of the select list resolved.
     order: Vec<u8>,
-    /// The rows of an OFFSET are locked too, as on one server.
+    /// The number of rows to lock. It includes those of an OFFSET, as on a single server.
     count: usize,
 }
 
@@ -162,7 +162,7 @@ struct Queue<'s, 'a> {
 }
 
 impl<'a> Queue<'_, 'a> {
-    /// Whether a literal finds exactly the row that it was read from.
+    /// Whether the key columns have types whose values, written as literals, match exactly their own row.
     fn has_plain_keys(&self) -> bool {
         self.identity.iter().all(|name| {
             let column = self.table.column(self.statement, name.as_bytes());
@@ -179,11 +179,11 @@ impl<'a> Queue<'_, 'a> {
         })
     }
 
-    /// Locks the first rows that nobody else has locked. None: they cannot be found by key.
+    /// Locks the first rows that no other transaction has locked. `None` if they cannot be found by key.
     fn claim(&self) -> Result<Option<Vec<Key<'a>>>, Refusal> {
         let count = self.shape.count;
         let (mut tried, mut locked) = (BTreeSet::new(), Vec::new());
-        // Enough for a few other workers, since reading again asks every shard.
+        // Reads extra candidates to allow for a few other workers, since a second read queries every shard again.
         let mut limit = 2 * count + 4;
         for round in 0..ROUNDS_MAX {
             let Some(candidates) = self.candidates(limit)? else {
@@ -224,7 +224,7 @@ impl<'a> Queue<'_, 'a> {
         })
     }
 
-    /// Those of the rows that were free and still match.
+    /// Locks the given rows. Returns those that were not locked by others and still match.
     fn lock(&self, keys: &[Key<'_>]) -> Result<BTreeSet<Key<'a>>, Refusal> {
         let tail = [b" ", self.statement.text(self.shape.lock)].concat();
         let query = self.query(&self.restricted_to(keys), &tail);
@@ -253,7 +253,7 @@ impl<'a> Queue<'_, 'a> {
         )
     }
 
-    /// Makes the statement read these rows alone. Through another index than the primary key it would lock those that it passes.
+    /// Restricts the statement to these rows, by primary key. Via another index it would lock every row it scans.
     fn restricted_to(&self, keys: &[Key<'_>]) -> Splices {
         let Statement { tree, names, .. } = self.statement;
         let node = names.table(self.table.id).node;

@@ -23,7 +23,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     }
 }
 
-/// None: one server has to compute the result.
+/// Plans the query as streamed parts. `None` if one server has to compute the result.
 fn route<'a>(statement: &Statement<'a>, all: &[RoutedTable<'a>]) -> Result<Option<Route>, Refusal> {
     let appended = |anchor: &RoutedTable<'_>| match shards_by_set(anchor).len() {
         0 | 1 => Ok(None),
@@ -70,7 +70,7 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
             None => return Ok(None),
         }
     }
-    // Without a sort key, nothing would tell the router of a zero date.
+    // Without a sort key, the router could not detect a zero date.
     if has_several_sets && listing.order.is_none() && !merge_sort::page_dates(listing).is_empty() {
         return Ok(None);
     }
@@ -93,7 +93,7 @@ fn merged(listing: &Listing<'_, '_>) -> Result<Option<Merged>, Refusal> {
         splices.replace(statement.tree.span(node), format!("LIMIT {}", page.end()));
         page
     });
-    // The new text has the same tables in the same order, so their shards still hold.
+    // The rewritten SQL has the same tables in the same order, so their routing is still valid.
     let parts = statement.reparse(&splices.apply(statement.sql).bytes, |it| {
         concatenate::parts(it, listing.all, listing.anchor)
     })?;

@@ -55,8 +55,8 @@ pub fn by_key(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult 
     nested_writes(statement, Vec::new(), texts, Vec::new())
 }
 
-/// MySQL lets no subquery read the table that a statement changes, except through a derived table. A union of shards is one, so no
-/// server would object.
+/// Returns MySQL's error 1093 if a subquery reads the table being changed. MySQL allows that through a derived table,
+/// and a union of shards is one, so it would not raise the error itself.
 pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
     let Statement {
         tree,
@@ -95,7 +95,7 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
         let Some((name, alias)) = stored(target) else {
             continue;
         };
-        // An unsharded table stays as it is, and its server objects.
+        // An unsharded table is not replaced by a union, so MySQL raises the error itself.
         if catalog
             .keyspace(Some(name.0.as_bytes()))
             .is_some_and(|it| it.vschema.is_none())
@@ -118,7 +118,7 @@ pub fn check_targets(statement: &Statement<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a row may have to lie elsewhere afterwards. Refuses a change of columns that other vindexes find rows by.
+/// Whether the statement may change a row's sharding key. Refuses changes to the columns of other, unowned vindexes.
 pub fn sets_key(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<bool, Refusal> {
     let Some(vschema) = used.table else {
         return Ok(false);

@@ -17,10 +17,10 @@ use crate::sharding::select::target::Target;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::RoutedTable;
 
-/// One query asks for at most so many; see `computed_values`.
+/// The maximum number of variables that one query reads; see `computed_values`.
 const VALUES_PER_QUERY: usize = 80;
 
-/// Asks for the values of variables, each with its length and with its collation unless that is the connection's.
+/// The query for each variable's value, length and collation (NULL if that is the connection's collation).
 pub fn variables_query(variables: &[&[u8]]) -> Query {
     let items = variables.iter().flat_map(|name| {
         let collation = [b"NULLIF(COLLATION(", *name, b"), @@collation_connection)"].concat();
@@ -36,7 +36,7 @@ pub fn variable_values(rows: &[Vec<Vec<u8>>]) -> Vec<Vec<u8>> {
     triples.map(|it| exact(&it[0], &it[1], &it[2])).collect()
 }
 
-/// All three are literals.
+/// An expression that reproduces a variable's value exactly. All three arguments are SQL literals.
 fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
     if value.contains(&b'.') && value.iter().all(|it| b"-.0123456789".contains(it)) {
         // A server pads a variable's DECIMAL to 30 places when it reads it through a derived table.
@@ -65,7 +65,7 @@ fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
     else {
         return value.to_vec();
     };
-    // CONVERT ranks as a variable does when collations meet, and COLLATE higher.
+    // CONVERT has the same collation coercibility as a variable, while COLLATE takes precedence over it.
     let is_default = matches!(
         (charset, rest),
         ("utf8mb4", "0900_ai_ci")
@@ -85,7 +85,7 @@ fn exact(value: &[u8], length: &[u8], collation: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// The variables that get a value while the statement runs, and those that get one at its end.
+/// The variables assigned while the statement runs (`:=`), and those assigned at its end (INTO).
 fn targets(tree: &Tree) -> (Vec<NodeId>, Vec<NodeId>) {
     let (mut running, mut last) = (Vec::new(), Vec::new());
     for node in tree.descendants(tree.root()) {
@@ -126,7 +126,7 @@ pub fn replace<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pa
             statement.questions.rows(variables_query(texts))?,
         ));
     }
-    // A number there would be the position of a column.
+    // In ORDER BY or GROUP BY, a number would be read as a column position.
     let lists = nodes().filter(|it| {
         matches!(
             tree.kind(*it),
@@ -146,7 +146,7 @@ pub fn replace<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> Pa
         statement.allowance.claim(value.len())?;
         let (head, tail) = match keys.contains(&node) {
             true => (" COALESCE(", ")"),
-            // The count of LAG() or NTILE() takes no parentheses.
+            // The count argument of LAG() or NTILE() must not be in parentheses.
             false if value.iter().all(u8::is_ascii_digit) => (" ", " "),
             false => (" (", ")"),
         };

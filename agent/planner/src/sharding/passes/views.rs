@@ -51,7 +51,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
             carry_order(statement, table, view, &mut splices)?;
             views.push(table.clone());
         } else if table.is_unlisted() {
-            // With a vschema entry of its own, the write goes to the views of the shards.
+            // Write to the base table. A view with its own vschema entry is written through each shard's view.
             check_strings(statement, table, view)?;
             return rewritten(written_through(statement, table, view)?);
         }
@@ -64,7 +64,7 @@ pub fn run<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -> PassRe
     rewritten(splices.apply(statement.sql).bytes)
 }
 
-/// A server shows a view's strings in UTF-8 and with backslashes, whatever the session's settings are.
+/// MySQL shows a view's strings in UTF-8 with backslash escapes. Fails if this session would misread them.
 fn check_strings(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
@@ -85,14 +85,14 @@ fn check_strings(
     }
 }
 
-/// What the statement calls the view.
+/// The view's alias in the statement, or else its name.
 fn alias(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
     let own = statement.names.table(table.id).alias;
     own.map_or_else(|| quoted(&table.name), |it| it.of(statement.sql).to_vec())
 }
 
 fn derived(statement: &Statement<'_>, table: &RoutedTable<'_>, view: &View) -> Vec<u8> {
-    // The lock of a query does not reach into its derived tables.
+    // A query's locking clause does not apply to its derived tables, so it is repeated inside.
     let mut text = [b"(", &view.query[..], &lock(statement, table)].concat();
     text.extend([b") AS ", &alias(statement, table)[..]].concat());
     if view.renames_columns {
@@ -103,7 +103,7 @@ fn derived(statement: &Statement<'_>, table: &RoutedTable<'_>, view: &View) -> V
     text
 }
 
-/// A query of nothing but a view has the view's order, unless it has one itself or combines rows.
+/// A query that reads only a view inherits the view's ORDER BY, unless it has its own or combines rows.
 fn carry_order(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
@@ -149,7 +149,7 @@ fn carry_order(
     Ok(())
 }
 
-/// For each key of a view's ORDER BY, the index of its column and the words behind it. None: a key is no column of the view.
+/// For each ORDER BY key of a view: its column index and the text after it. `None` if a key is not a view column.
 fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
     let tree = query.tree;
     let order = tree.child(tree.root(), |it| it == NodeKind::OrderBy);
@@ -158,7 +158,7 @@ fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
         .find(|it| tree.kind(*it) == NodeKind::SelectList);
     let key = |sort: NodeId| {
         let value = tree.children(sort).next()?;
-        // A server shows each item with its name.
+        // MySQL shows each select item of a view with an alias.
         let index = tree.children(list?).position(|item| {
             query.text(value_of(tree, item)) == query.text(value)
                 || query
@@ -177,13 +177,13 @@ fn sort_keys(query: &Statement<'_>) -> Option<Vec<(usize, Vec<u8>)>> {
         .collect()
 }
 
-/// A view that shows rows of one table.
+/// A view over a single table, which writes can go through.
 struct Updatable {
     /// With its keyspace.
     table: Vec<u8>,
-    /// For each column of the view, that of the table. None: it is computed.
+    /// The base table's column for each column of the view; `None` for a computed one.
     columns: Vec<Option<Vec<u8>>>,
-    /// Its WHERE, with `alias` as the table's name.
+    /// The view's WHERE condition, with `alias` as the table's name.
     condition: Option<Vec<u8>>,
 }
 
@@ -265,7 +265,7 @@ fn obstacle(
     })
 }
 
-/// An INSERT, UPDATE or DELETE of a view, as one of its table.
+/// Rewrites an INSERT, UPDATE or DELETE on a view as one on its base table.
 fn written_through(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
@@ -317,7 +317,7 @@ fn written_through(
         return Ok(splices.apply(statement.sql).bytes);
     }
     for found in &names.columns {
-        // A name that the view lacks must not find a column of its table.
+        // A column name that the view lacks must not resolve to a column of the base table.
         if found.owner == Owner::Table(table.id)
             || found.owner == Owner::Unknown && found.block == used.block
         {

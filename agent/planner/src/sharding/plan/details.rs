@@ -26,7 +26,7 @@ impl Details {
         parts
     }
 
-    /// Returns the body of each trigger of the table.
+    /// The query for the body of each trigger of the table.
     pub fn triggers(shard: &Shard, table: &[u8]) -> Part {
         let sql = format!(
             "SELECT action_statement FROM information_schema.triggers WHERE event_object_schema = 0x{} AND event_object_table = 0x{}",
@@ -38,7 +38,7 @@ impl Details {
 }
 
 impl View {
-    /// The second column of its answer is for [`View::read`].
+    /// The SHOW CREATE VIEW query. [`View::read`] parses the second column of its result.
     pub fn query(shard: &Shard, name: &[u8]) -> Part {
         let sql = [b"SHOW CREATE VIEW ", &qualified(&shard.schema, name)[..]].concat();
         Part::new(shard.set, NEUTRAL_SCHEMA.to_owned(), sql)

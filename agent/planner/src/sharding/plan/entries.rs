@@ -8,25 +8,25 @@ use vt_sql::splice::qualified;
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::{Refusal, construct};
 
-/// A row of a vindex's table, as literals: the values, then what stands for the id.
+/// A row of a lookup table, as literals: the values, then the keyspace id column.
 pub type Entry = Vec<Vec<u8>>;
 
-/// In place of a keyspace id: the row with this value may be in any shard. These are arbitrary bytes, which are no text and no likely number.
+/// A keyspace id meaning that the row with this value may be in any shard. It is arbitrary, and matches no real id.
 pub const ANY_SHARD: [u8; 8] = [0xf7, 0xa1, 0xc3, 0xe5, 0x9b, 0x2d, 0x4c, 0x69];
 
-/// Rows of the table of one vindex.
+/// Rows of one lookup vindex's table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entries {
     pub vindex: String,
     pub(crate) keyspace: String,
-    /// The table that they lead to.
+    /// The owner table, whose rows the entries point to.
     pub(crate) owner: Vec<u8>,
     pub(crate) rows: Vec<Entry>,
     pub(crate) places: BTreeSet<Vec<u8>>,
 }
 
 impl Entries {
-    /// A query that names their owner.
+    /// A query that names only the owner table, as a context for planning.
     pub fn owner_query(&self) -> Vec<u8> {
         [b"TABLE ", &qualified(&self.keyspace, &self.owner)[..]].concat()
     }
@@ -36,12 +36,12 @@ impl Entries {
     }
 }
 
-/// What a transaction has left to be deleted after its commit.
+/// The lookup entries to delete after a transaction commits.
 #[derive(Debug, Default)]
 pub struct Leftovers {
     all: Vec<Entries>,
     count: usize,
-    /// By keyspace and vindex: where rows are gone for this transaction alone.
+    /// By keyspace and vindex, the keyspace ids of the rows that this transaction has removed but others still see.
     places: BTreeMap<(String, String), BTreeSet<Vec<u8>>>,
 }
 
@@ -59,8 +59,8 @@ impl Leftovers {
         Ok(())
     }
 
-    /// For [`super::StepKind::TakeOver`]: returns `marking` if it has to run, because other sessions still see a row with one of the old
-    /// entries' values. Were the lookup committed and the rows not, nothing would lead to that row any more.
+    /// For [`super::StepKind::TakeOver`]: returns `marking` if it must run, because other sessions still see a row with
+    /// an old entry's value. If the lookup committed but the rows did not, that row would have no entry.
     pub fn take_over<'m>(
         &mut self,
         old: &Entries,
@@ -79,13 +79,13 @@ impl Leftovers {
                 old.vindex
             ));
         }
-        // Some may be orphans of other transactions, and are marked too.
+        // Some entries may be orphans of other transactions. They are marked too, so they also need cleaning up.
         self.all
             .extend((!self.all.contains(old)).then(|| old.clone()));
         Ok(marking)
     }
 
-    /// The transaction has committed: its rows are gone for everybody.
+    /// Records that the transaction has committed, so that no session sees its removed rows any more.
     pub fn commit(&mut self) {
         self.places.clear();
     }

@@ -4,15 +4,16 @@ use std::cmp::Ordering;
 
 use super::Part;
 
-/// Texts whose rows are the client's when they are merged. Among equal rows, those of an earlier part come first.
+/// Parts whose rows the router merges for the client. Among equal rows, those of an earlier part come first.
 ///
-/// With sort keys, their last column is not the client's: it is ASCII, never NULL, and begins with its only `|`.
+/// With sort keys, each row has an extra last column for the router: it is ASCII, never NULL, and begins with its only
+/// `|`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Merged {
     pub parts: Vec<Part>,
-    /// With whether it descends.
+    /// The form of each sort key, and whether it is descending.
     pub(crate) keys: Vec<(Form, bool)>,
-    /// What the router applies to the merged rows. It overrides `sql_select_limit`, as any LIMIT does.
+    /// The LIMIT that the router applies to the merged rows. It overrides `sql_select_limit`, as any LIMIT does.
     pub page: Option<Page>,
     pub(crate) found_rows: FoundRows,
 }
@@ -28,7 +29,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// The rows up to its end.
+    /// The number of rows up to the end of the page: offset plus count.
     pub fn end(self) -> u64 {
         self.offset.saturating_add(self.count)
     }
@@ -37,23 +38,23 @@ impl Page {
 /// Where the value of `FOUND_ROWS()` comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FoundRows {
-    /// The rows up to the end of the page. The parts leave out the first `skipped` of them.
+    /// Count the rows up to the end of the page. The parts omit the first `skipped` of them.
     Read { skipped: u64 },
-    /// A query has counted them, for `SQL_CALC_FOUND_ROWS`.
+    /// A separate query has counted the rows, for `SQL_CALC_FOUND_ROWS`.
     Counted(u64),
 }
 
-/// How a key is written. Commas stand between keys, and NULL is empty.
+/// The encoding of a sort key. Keys are separated by commas, and NULL is empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     Exact,
     Double,
-    /// In hexadecimal, then a colon and the weight with which shorter texts are filled.
+    /// Collation weights in hexadecimal, then a colon and the weight that pads shorter strings.
     Weights,
 }
 
 impl Merged {
-    /// All rows of the first part, then those of the next.
+    /// A merge without sorting: all rows of the first part, then those of the next.
     pub(crate) fn in_turn(parts: Vec<Part>) -> Self {
         Merged {
             parts,
@@ -63,8 +64,8 @@ impl Merged {
         }
     }
 
-    /// Whether the row with this sort key has a zero date. That may have been another date in its shard, so the page has to be planned
-    /// without a merge, which refuses such dates.
+    /// Whether the row with this sort key has a zero date. Its shard may have stored another date, so the page must be
+    /// planned again without a merge; that plan refuses such dates.
     pub fn has_zero_date(key: &[u8]) -> bool {
         key.last() == Some(&ZERO_DATE_MARK)
     }
@@ -82,7 +83,7 @@ impl Merged {
         }
     }
 
-    /// The order of two rows, by their last columns.
+    /// Compares two rows by their sort key columns.
     pub fn compare(&self, one: &[u8], other: &[u8]) -> Ordering {
         let [ones, others] = [one, other].map(|it| {
             std::str::from_utf8(it)

@@ -11,7 +11,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// The fields of a row that come before the columns.
+    /// The number of fields before the columns in a probe's row: the shard number and the sort key.
     pub(crate) const LEAD: usize = 2;
 
     pub(crate) fn new(table: &[u8], columns: &[&Column], parts: Vec<Part>) -> Self {
@@ -43,10 +43,10 @@ impl Probe {
 /// The estimate in one row of `EXPLAIN FORMAT=TRADITIONAL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Estimate {
-    /// Counts the SELECTs of the statement from 1.
+    /// The number of the SELECT within the statement, from 1.
     pub select: usize,
     pub examined: u64,
-    /// Those of the examined rows that pass the conditions.
+    /// The estimated number of examined rows that pass the conditions.
     pub matching: u64,
     /// No index narrows the search, so `examined` is the size of the table.
     pub is_scan: bool,
@@ -55,12 +55,12 @@ pub struct Estimate {
 impl Estimate {
     pub fn of_row(row: &[Option<Vec<u8>>]) -> Option<Self> {
         let text = |at: usize| {
-            // With a wide character_set_results, zero bytes stand between the digits.
+            // With a wide `character_set_results`, such as UTF-16, there are zero bytes between the digits.
             let digits = row.get(at)?.iter().flatten().filter(|it| **it != 0);
             Some(digits.map(|it| char::from(*it)).collect::<String>())
         };
         let number = |at: usize| text(at)?.parse::<f64>().ok();
-        // A server that has found the conditions impossible gives no numbers.
+        // EXPLAIN has no row estimate if MySQL finds the conditions impossible.
         let examined = number(9).unwrap_or(0.0);
         Some(Estimate {
             select: number(0)? as usize,

@@ -12,18 +12,18 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::limits::ROWS_ASKED_MAX;
 use crate::sharding::refusal::Refusal;
 
-/// The text as a client might send it, and what is known of each column of its result.
+/// A query for the planner: SQL as a client might send it, and what is known about each result column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query {
     pub sql: Vec<u8>,
-    /// At most one row more than this is read from each server.
+    /// The row limit. At most one more row than this is read from each server.
     pub rows_max: usize,
-    /// If there are any, these run in the place of `sql`, which then is not planned.
+    /// Ready-made parts. If there are any, they run instead of `sql`, which is then not planned.
     pub parts: Vec<Part>,
     items: Vec<Item>,
-    /// It computes something like UUID(), which has another value each time.
+    /// Whether the query calls a function such as UUID(), which returns a different value each time.
     is_volatile: bool,
-    /// A UNION or a query in parentheses, with an ORDER BY or LIMIT of the whole.
+    /// Whether the query is a UNION or in parentheses, with an outer ORDER BY or LIMIT.
     is_nested: bool,
 }
 
@@ -31,26 +31,26 @@ pub struct Query {
 pub enum Item {
     /// A column of a table, by its name.
     Stored(String, Form),
-    /// An expression, whose type a server has to tell. Its values go into this column, if that is known.
+    /// An expression whose type MySQL must report. Holds the column that its values go into, if that is known.
     Computed(Option<Column>),
 }
 
-/// What the definition of a result says about a column.
+/// A result column's metadata, from its column definition packet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResultColumn {
-    /// The protocol's number of its type.
+    /// The column's type code in the MySQL protocol.
     pub kind: u8,
     pub is_binary: bool,
-    /// ENUM or SET.
+    /// Whether the column is an ENUM or a SET.
     pub has_members: bool,
     pub is_unsigned: bool,
-    /// The most bytes of a value, in the character set of the result.
+    /// The maximum length of a value in bytes, in the result's character set.
     pub length: u32,
-    /// Digits behind the point, of numbers and of seconds.
+    /// The number of fractional digits, for numbers and for seconds.
     pub decimals: u8,
 }
 
-/// How the rows of a query are read.
+/// A query with the encoding in which each of its columns is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading<'a> {
     query: &'a Query,
@@ -58,7 +58,7 @@ pub struct Reading<'a> {
 }
 
 impl Item {
-    /// The column with this name among those of a table.
+    /// The item for the column `name`, or a computed item if `columns` has no such column.
     pub(crate) fn of(columns: &[Column], name: &str) -> Self {
         match columns.iter().find(|it| it.name.eq_ignore_ascii_case(name)) {
             Some(column) => Item::Stored(column.name.clone(), column.form.clone()),
@@ -90,13 +90,13 @@ impl Query {
         }
     }
 
-    /// For the values of expressions that read no table, such as user variables.
+    /// A query for the values of expressions that read no table, such as user variables.
     pub fn of_values(expressions: &[&[u8]]) -> Self {
         let sql = [b"SELECT ", &expressions.join(&b", "[..])[..]].concat();
         Query::new(sql, vec![Item::Computed(None); expressions.len()])
     }
 
-    /// One that no client could write, because it treats each shard by itself.
+    /// A query made of ready-made parts. It treats each shard separately, which no client's SQL could express.
     pub(crate) fn of_parts(parts: Vec<Part>, items: Vec<Item>) -> Self {
         let sql = parts.first().map(|it| it.text.bytes.clone());
         Query {
@@ -105,7 +105,7 @@ impl Query {
         }
     }
 
-    /// One with expressions of the client's statement, which is given as `tree` and `source`.
+    /// A query that contains expressions from the client's statement, which is given as `tree` and `source`.
     pub(crate) fn of(tree: &Tree, source: &[u8], sql: Vec<u8>, items: Vec<Item>) -> Self {
         let is_nested = tree
             .child(tree.root(), |it| it == NodeKind::Query)
@@ -128,7 +128,7 @@ impl Query {
         [b"(", text, alias.as_bytes()].concat()
     }
 
-    /// None: a server has to describe the query first.
+    /// How to read the query's columns. `None` if MySQL must first report the types of its expressions.
     pub fn reading(&self) -> Option<Reading<'_>> {
         let forms = self.items.iter().map(|item| match item {
             Item::Stored(_, form) => Some(form.clone()),
@@ -140,17 +140,17 @@ impl Query {
         })
     }
 
-    /// Gives the columns of a text that the query was planned as, without rows.
+    /// Wraps the query's planned SQL so that it returns only column definitions, and no rows.
     pub fn description(&self, text: &[u8]) -> Vec<u8> {
         match self.is_nested {
-            // MySQL 8.0.26 takes no second LIMIT around it.
+            // MySQL 8.0.26 does not accept a second LIMIT around such a query.
             true => [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat(),
-            // A derived table without FROM would be computed, and with it `@n := @n + 1`.
+            // Avoid a derived table: one without FROM would be evaluated, with side effects such as `@n := @n + 1`.
             false => [b"(", text, b"\n) LIMIT 0"].concat(),
         }
     }
 
-    /// With the columns that [`Query::description`] gave.
+    /// How to read the query's columns, given the column definitions from [`Query::description`].
     pub fn described(&self, columns: &[ResultColumn]) -> Result<Reading<'_>, Refusal> {
         if columns.len() != self.items.len() {
             return Err(Refusal::ColumnCount(1));
@@ -166,7 +166,7 @@ impl Query {
     }
 }
 
-/// The form in which a value becomes what one server would make of it in the target.
+/// The encoding that gives the `target` column the same value as a copy within a single server would.
 fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
     let kind = target.map(|it| it.kind);
     let into_string = kind.is_some_and(ColumnKind::is_string);
@@ -199,15 +199,15 @@ fn form_of(source: ResultColumn, target: Option<&Column>) -> Form {
 }
 
 impl Reading<'_> {
-    /// What a server gets for a text that the query was planned as.
+    /// Wraps the query's planned SQL so that each column is returned in its encoding.
     pub fn select(&self, text: &[u8]) -> Vec<u8> {
         let list = self.forms.iter().zip(&self.query.items).enumerate();
         let list = list.map(|(at, (form, item))| match item {
             Item::Stored(..) => form.select_copied(&format!("c{at}")),
-            // One server converts such a date, too, when it copies it into another column.
+            // A date that `sql_mode` forbids may become zero here, as when a single server copies it into a column.
             Item::Computed(_) => form.select(&format!("c{at}")),
         });
-        // A form names its column several times, and UUID() must be computed once.
+        // An encoding refers to its column several times, so prevent merging: UUID() must be computed only once.
         let hint = if self.query.is_volatile {
             "/*+ NO_MERGE(vt_rows) */ "
         } else {
@@ -218,12 +218,12 @@ impl Reading<'_> {
         [head.as_bytes(), &self.query.derived(text), limit.as_bytes()].concat()
     }
 
-    /// How many columns the answer to that has.
+    /// The number of columns that the SQL from `select` returns.
     pub fn width(&self) -> usize {
         self.forms.len()
     }
 
-    /// A row of that as literals, for [`crate::sharding::Answer::Rows`].
+    /// Converts a result row to literals, for [`crate::sharding::Answer::Rows`].
     pub fn literals(&self, row: &[Option<Vec<u8>>]) -> Result<Vec<Vec<u8>>, Refusal> {
         let fields = self.query.items.iter().zip(&self.forms).zip(row);
         let literals = fields.map(|((item, form), field)| match form.read(field.as_deref()) {
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_read_as_its_target_takes_it() {
+    fn a_values_encoding_depends_on_its_target_column() {
         let source = |kind, is_binary, has_members| ResultColumn {
             kind,
             is_binary,

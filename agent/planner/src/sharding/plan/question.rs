@@ -15,37 +15,37 @@ pub enum Question {
     Keys { keyspace: String, table: Vec<u8> },
     /// The [`crate::sharding::Details`] of a table, for the catalog.
     Details { keyspace: String, table: Vec<u8> },
-    /// The sequence has to pass an id that the client has chosen. Then the catalog knows that it has.
+    /// Raise the sequence above an id that the client has chosen, and record that in the catalog.
     RaiseSequence { sequence: Sequence, id: u64 },
     /// The types of expressions whose values go to another server.
     Types(TypeProbe),
-    /// So many numbers of a sequence, without a gap.
+    /// Take `count` consecutive numbers from a sequence.
     Numbers { sequence: Sequence, count: u64 },
     /// The rows of a query, in the statement's own transaction; [`crate::sharding::ROWS_ASKED_MAX`] at most.
     Rows(Query),
     /// The same in the transaction of [`super::StepKind::Lookup`].
     Lookup(Query),
-    /// Statements for that transaction which lock a value of a lookup table, and together change nothing.
+    /// Statements for the lookup transaction that lock a value of a lookup table, and together change nothing.
     LockLookup(Vec<Vec<u8>>),
-    /// All that the statement reads from now on has to come from one snapshot of each replica set.
+    /// Make all further reads of the statement use one snapshot on each replica set.
     Snapshot,
-    /// Join keys. It implies [`Question::Snapshot`].
+    /// Read a table's join keys. This implies [`Question::Snapshot`].
     Probe(Probe),
-    /// An EXPLAIN.
+    /// Run an EXPLAIN to get row estimates.
     Estimates(Part),
     /// The same as [`Question::Rows`], where the planner has another plan if the query is too large or refused.
     Attempt(Query),
-    /// An attempt on a separate connection, at READ UNCOMMITTED. It sees the latest rows, the client's own changes included, and neither
-    /// locks them nor starts the client's snapshot. It begins the client's transaction, for the locks that follow.
+    /// Like `Attempt`, on a separate READ UNCOMMITTED connection. It sees the latest rows, even the client's changes,
+    /// without locking them or starting the client's snapshot. It begins the client's transaction, for later locks.
     Uncommitted(Query),
 }
 
 /// What was found out; columns and keys are in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// As [`TypeProbe::types`] returns them.
+    /// The expressions' types, as [`TypeProbe::types`] returns them.
     Types(Vec<Option<Column>>),
-    /// The first of them.
+    /// The first of the numbers taken from the sequence.
     Numbers(u64),
     /// Each as [`crate::sharding::Reading::literals`] writes it.
     Rows(Vec<Vec<Vec<u8>>>),

@@ -6,14 +6,14 @@ use vt_sql::value::{Document, Form, Inexact, Value, hex};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::refusal::Refusal;
 
-/// In the place of rows that nobody has.
+/// An empty JSON array, used for a fetch without rows.
 pub const NO_ROWS: &[u8] = b"_utf8mb4'[]'";
 
 pub fn is_date(column: &Column) -> bool {
     matches!(column.kind, ColumnKind::Date | ColumnKind::DateTime)
 }
 
-/// JSON has UTF-8 alone: a text that might not come back from that travels as its bytes.
+/// A column's encoding in JSON. JSON is always UTF-8, so text that might not survive conversion is sent as bytes.
 pub fn form(column: &Column) -> &Form {
     match &column.form {
         Form::TextFor(_) => &Form::Bytes,
@@ -21,7 +21,7 @@ pub fn form(column: &Column) -> &Form {
     }
 }
 
-/// The rows of one fetch, as they arrive.
+/// Collects the rows of one fetch into a JSON array as they arrive.
 #[derive(Debug)]
 pub struct Shipment<'a> {
     columns: &'a [Column],
@@ -45,7 +45,7 @@ impl<'a> Shipment<'a> {
         2 * self.document.text().len()
     }
 
-    /// Adds a row of `transfer::select_list`. Behind its values stands which of its dates are zero, if any is.
+    /// Adds a row of `transfer::select_list`. If it has zero dates, a list of which they are follows its values.
     pub fn add(&mut self, row: &[Option<Vec<u8>>]) -> Result<(), Refusal> {
         self.document
             .push(if self.rows == 0 { b"[" } else { b",[" });
@@ -75,7 +75,7 @@ impl<'a> Shipment<'a> {
         let text = match (value, column.kind) {
             (Value::Null, _) => "null".to_owned(),
             (Value::Json(inner), _) => {
-                // In an array, so that JSON's null is not SQL's.
+                // Wrap the JSON value in an array, so that JSON null differs from SQL NULL.
                 self.document.push(b"[");
                 let path = format!("[{}][{at}][0]", self.rows);
                 self.document.append(&path, inner);
@@ -102,7 +102,7 @@ impl<'a> Shipment<'a> {
         Ok(())
     }
 
-    /// Byte by byte: MySQL's utf8mb4 has surrogates, which Rust's strings do not.
+    /// Appends a JSON string byte by byte, because MySQL's utf8mb4 allows surrogates and Rust's strings do not.
     fn put_text(&mut self, bytes: &[u8]) {
         let mut text = Vec::with_capacity(bytes.len() + 2);
         text.push(b'"');
@@ -117,7 +117,7 @@ impl<'a> Shipment<'a> {
         self.document.push(&text);
     }
 
-    /// What fills the holes of its fetch.
+    /// The rows as a SQL literal, which replaces this fetch's placeholders in the parts.
     pub fn into_sql(mut self) -> Vec<u8> {
         self.document.push(b"]");
         self.document.literal().into_bytes()

@@ -14,12 +14,12 @@ const TYPE_LONGLONG: u8 = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TypeProbe {
     pub part: Part,
-    /// How many expressions it asks about.
+    /// The number of expressions whose types are probed.
     pub count: usize,
 }
 
 impl TypeProbe {
-    /// `select` has no LIMIT and `width` columns. `wanted` has the positions of those to ask about.
+    /// Builds a probe for the columns of `select` at the positions `wanted`. `select` has `width` columns and no LIMIT.
     pub(crate) fn new(select: Part, width: usize, wanted: &[usize]) -> Self {
         let names: Vec<_> = (0..width).map(|it| format!("p{it}")).collect();
         let list = wanted
@@ -42,7 +42,7 @@ impl TypeProbe {
         columns: &[ResultColumn],
         rows: &[Vec<Option<Vec<u8>>>],
     ) -> Vec<Option<Column>> {
-        // With `resultset_metadata = NONE`, even the leading 1 seems to be a text.
+        // With `resultset_metadata = NONE` there are no types, and even the leading `1` appears as text.
         let has_metadata = columns.first().is_some_and(|it| it.kind == TYPE_LONGLONG);
         let row = rows.first().filter(|_| has_metadata);
         let types = (0..self.count).map(|index| {
@@ -56,7 +56,7 @@ impl TypeProbe {
     }
 }
 
-/// `character` is the length of one character in `result.length`.
+/// Derives a column type from result metadata. `character` is the bytes per character that `result.length` counts.
 fn column_of(result: ResultColumn, character: u32, collation: &str) -> Option<Column> {
     let is_binary = collation == "binary";
     let (length, decimals) = (result.length.div_ceil(character), result.decimals);

@@ -12,13 +12,13 @@ use crate::sharding::context::Statement;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, facts, owners};
 
-/// Lists for several columns are multiplied up to so many combinations.
+/// The most combinations that the value lists of several columns are expanded to.
 const COMBINATIONS_MAX: usize = 1_000;
 
-/// Every row that matters agrees with one of these. Each has a key for each column, `Key::Anywhere` where that is open.
+/// Key combinations, one of which every matching row has. Each has a key per column, or `Key::Anywhere` for any value.
 type Choices<'a> = Vec<Vec<Key<'a>>>;
 
-/// None: the conditions leave all shards.
+/// The shards that the conditions select through this vindex. `None` if they do not narrow them.
 pub fn shards(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -37,7 +37,7 @@ pub fn shards(
     let mut choices = reader.open();
     for (place, column) in reader.columns.iter().enumerate() {
         let own = || facts(statement, used.id, &column.name);
-        // `a = b AND b = 5`. Only integers are equal in one way alone.
+        // Follow `a = b AND b = 5`, but only for integers: equality of other types depends on the type or collation.
         let is_integer = |it: &Column| matches!(it.kind, ColumnKind::Integer { .. });
         let equals = own().filter_map(|fact| {
             let Value::Column(other) = fact.value else {
@@ -85,11 +85,11 @@ pub fn shards(
     Some(shards)
 }
 
-/// Whether WHERE holds for no row at all, as ORMs write it for an empty list: `1 = 0`, `a = NULL`, `a IN (NULL)`.
+/// Whether WHERE can match no row, as ORMs write it for an empty list: `1 = 0`, `a = NULL`, `a IN (NULL)`.
 pub fn is_impossible(statement: &Statement<'_>, used: &RoutedTable<'_>) -> bool {
     let Statement { tree, names, .. } = statement;
     let is_null = |it: NodeId| tree.kind(it) == NodeKind::Literal(Literal::Null);
-    // Beyond these a server may compare doubles.
+    // Only 32-bit integers are compared here, because MySQL may compare larger ones as doubles.
     let kind = ColumnKind::Integer {
         min: i32::MIN.into(),
         max: i32::MAX.into(),
@@ -122,7 +122,7 @@ fn is_closed(choices: &Choices<'_>) -> bool {
     choices.iter().all(|it| !it.contains(&Key::Anywhere))
 }
 
-/// AND. Two keys for one column may be equal to its collation, so one of them is kept and none contradicts the other.
+/// Combines two conditions with AND. Different keys for one column may be equal by collation, so one of them is kept.
 fn both<'a>(one: Choices<'a>, other: Choices<'a>) -> Choices<'a> {
     let (few, many) = match one.len() <= other.len() {
         true => (one, other),
@@ -144,7 +144,7 @@ fn both<'a>(one: Choices<'a>, other: Choices<'a>) -> Choices<'a> {
     pairs.map(|it| it.map(known).collect()).collect()
 }
 
-/// Reads conditions in which every column is one of the table's.
+/// Extracts vindex keys from conditions that use only this table's columns.
 struct ConditionReader<'s, 'a> {
     statement: &'s Statement<'a>,
     columns: Vec<&'a Column>,
@@ -155,7 +155,7 @@ impl<'a> ConditionReader<'_, 'a> {
         vec![vec![Key::Anywhere; self.columns.len()]]
     }
 
-    /// Which of the vindex's columns a node is.
+    /// The node's position among the vindex's columns, if it is one of them.
     fn place(&self, node: NodeId) -> Option<usize> {
         let name = self.statement.column_name(node)?;
         self.columns
@@ -185,7 +185,7 @@ impl<'a> ConditionReader<'_, 'a> {
             (_, Some(place)) => self.value(place, left),
             _ if tree.kind(left) == NodeKind::Row && tree.kind(right) == NodeKind::Row => {
                 let pairs = tree.children(left).zip(tree.children(right));
-                // In a row MySQL rounds 1.5 before it compares it with an integer.
+                // In a row comparison, MySQL rounds 1.5 before comparing it with an integer, so no pair is ruled out.
                 pairs
                     .map(|(left, right)| self.equal(left, right))
                     .filter(|it| !it.is_empty())
@@ -215,7 +215,7 @@ impl<'a> ConditionReader<'_, 'a> {
         }
     }
 
-    /// BETWEEN, where the column and the ids have the same order.
+    /// The shards for a BETWEEN condition, if the vindex preserves the column's order.
     fn range(
         &self,
         node: NodeId,

@@ -18,7 +18,7 @@ use crate::sharding::table::RoutedTable;
 #[derive(Debug, Clone)]
 pub struct TableColumn {
     pub table: TableId,
-    /// Without quotes.
+    /// The column's name, without quotes.
     pub name: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ impl PartialEq for TableColumn {
 }
 
 impl TableColumn {
-    /// None: the node is no column of a table.
+    /// The column that a node refers to. `None` if it is not a column of a table.
     pub fn of(statement: &Statement<'_>, node: NodeId) -> Option<Self> {
         let Owner::Table(table) = statement.names.column(node)?.owner else {
             return None;
@@ -38,13 +38,13 @@ impl TableColumn {
         Some(TableColumn { table, name })
     }
 
-    /// Its name, qualified by that of its table.
+    /// The column's name, qualified by its table's name.
     pub fn text(&self, statement: &Statement<'_>) -> Vec<u8> {
         let table = quoted(&table_name(statement, self.table));
         [&table[..], b".", &quoted(&self.name)].concat()
     }
 
-    /// The column one level further inside that this one is a plain copy of.
+    /// For a column of a derived table, the column in its subquery that it is a plain copy of.
     pub fn source(&self, statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Self> {
         let mut outputs = outputs(statement, all, self.table)?.into_iter();
         let is_it = |name: &Vec<u8>| name.eq_ignore_ascii_case(&self.name);
@@ -68,9 +68,9 @@ impl TableColumn {
 
 /// A column of a derived table.
 struct Output {
-    /// None: MySQL makes one up.
+    /// `None` if MySQL generates the column's name.
     name: Option<Vec<u8>>,
-    /// None: it is computed.
+    /// The column that it is a plain copy of. `None` if it is computed.
     source: Option<TableColumn>,
 }
 
@@ -96,7 +96,7 @@ pub fn table_name(statement: &Statement<'_>, table: TableId) -> Vec<u8> {
     name.unwrap_or_default().name_of(statement.sql).into_owned()
 }
 
-/// The columns that a `*` in the block stands for. None: they are not known one by one.
+/// The columns that a `*` in the block expands to. `None` if they cannot be listed.
 pub fn star_columns(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],

@@ -14,7 +14,7 @@ use crate::sharding::sql::clauses::{column_of, only_block};
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
-/// Rows that are joined by their keys lie in the same shard, where both tables are sharded by them in the same way.
+/// Narrows each table's shards through joins: rows joined on sharding keys with the same vindex are in the same shard.
 pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     let links = links(statement);
     loop {
@@ -57,7 +57,7 @@ pub fn follow_joins(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) {
     }
 }
 
-/// Pairs of columns: a row of the first matters only with a value that the second has. From `a = b` and `a IN (SELECT b ..)`.
+/// Column pairs from `a = b` and `a IN (SELECT b ..)`. A row of the first can only match on a value the second has.
 pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
     let Statement { tree, names, .. } = statement;
     let equal = names.facts.iter().filter_map(|fact| match fact.value {
@@ -90,7 +90,7 @@ pub fn links(statement: &Statement<'_>) -> Vec<(ColumnName, ColumnName)> {
     links
 }
 
-/// The lookup vindex that has one place for each number of the column.
+/// The unique lookup vindex on this integer column, which maps each value to one keyspace id.
 fn unique_lookup<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,
@@ -108,8 +108,8 @@ fn unique_lookup<'a>(
         .find(|it| it.is_unique && !it.write_only)
 }
 
-/// Further such pairs, from `a NOT IN (SELECT b ..)` and from IN anywhere inside WHERE. Where neither column can be NULL, only the rows
-/// of the subquery with the value of `a` decide the result.
+/// More pairs like those of `links`, from `a NOT IN (SELECT b ..)` and from IN anywhere inside WHERE. If neither column
+/// can be NULL, only the subquery's rows with the value of `a` decide the result.
 pub fn links_without_nulls(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -146,7 +146,7 @@ pub fn links_without_nulls(
     links
 }
 
-/// Whether the subquery groups by the column, so that its other groups are the same without the rows of one value.
+/// Whether the subquery groups by the column, so that omitting the rows of one value does not change its other groups.
 pub fn is_group_key(statement: &Statement<'_>, subquery: NodeId, column: ColumnName) -> bool {
     let Statement { tree, sql, .. } = statement;
     let crosses_groups = |it| {
@@ -178,14 +178,14 @@ pub struct ShardingKey<'a> {
 enum Values {
     Integers,
     Bytes,
-    /// BINARY of this length.
+    /// A BINARY column of this length.
     PaddedBytes(usize),
     /// VARCHAR with `utf8mb4_0900_bin`. All other collations ignore case, accents or trailing spaces. Even the `unicode_loose`
     /// vindexes follow another version of Unicode than MySQL's collations do.
     ExactText,
 }
 
-/// None: the column is not the table's whole sharding key, or equal values of it may lie in different shards.
+/// The column as a sharding key. `None` if it is not the table's whole key, or equal values may be in different shards.
 pub fn sharding_key<'a>(
     statement: &Statement<'_>,
     used: &RoutedTable<'a>,
@@ -194,7 +194,7 @@ pub fn sharding_key<'a>(
     sharding_key_of(used, used.column(statement, name)?)
 }
 
-/// The same for a column of the catalog.
+/// Like `sharding_key`, for a column from the catalog.
 pub fn sharding_key_of<'a>(used: &RoutedTable<'a>, column: &Column) -> Option<ShardingKey<'a>> {
     let primary = used.table?.primary()?;
     if !matches!(&primary.columns[..], [only] if only.eq_ignore_ascii_case(&column.name)) {

@@ -16,14 +16,14 @@ use crate::sharding::table::RoutedTable;
 pub struct Unit<'s, 'a> {
     /// The stored tables of the block, and of its subqueries, derived tables and common table expressions.
     pub tables: Vec<&'s RoutedTable<'a>>,
-    /// Each joined row of the block comes from the shard of a row of this table. It may be inside a derived table.
+    /// The table whose shard determines the shard of each joined row. It may be inside a derived table.
     pub anchor: &'s RoutedTable<'a>,
     /// The uses of common table expressions, each with its definition. A definition comes after the one that uses it.
     pub common_tables: Vec<(TableId, NodeId)>,
 }
 
 impl<'s, 'a> Unit<'s, 'a> {
-    /// `order` is the ORDER BY of the block alone. None: rows of several shards may meet, or no shard has any.
+    /// The block as a unit. `order` is its own ORDER BY. `None` if it may join rows across shards or no shard has rows.
     pub fn of(
         statement: &Statement<'a>,
         all: &'s [RoutedTable<'a>],
@@ -39,7 +39,7 @@ impl<'s, 'a> Unit<'s, 'a> {
         let tables: Vec<_> = tables.collect();
         let keyspace = tables.first()?.keyspace.name;
         let is_foreign = |it: &&RoutedTable<'_>| it.table.is_none() || it.keyspace.name != keyspace;
-        // It may name nothing outside itself, and nothing outside may name its tables.
+        // The block must not refer to anything outside itself, and nothing outside may refer to its tables.
         let is_closed = names.columns.iter().all(|column| match column.owner {
             Owner::Table(id) => is_inside(names.table(id).node) == is_inside(column.node),
             Owner::Item(item) => is_inside(item) || !is_inside(column.node),
@@ -64,7 +64,7 @@ impl<'s, 'a> Unit<'s, 'a> {
     }
 }
 
-/// Whether all joined rows of a unit's block with the same value of this expression lie in one shard.
+/// Whether all joined rows of a unit's block with the same value of this expression are in one shard.
 pub fn is_sharded_by(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -74,7 +74,8 @@ pub fn is_sharded_by(
     TableColumn::of(statement, node).is_some_and(|it| key_in(statement, all, block, &it).is_some())
 }
 
-/// The sharding key that a column is in every joined row of the block. The NULLs of an outer join come from all shards.
+/// The column as a sharding key of the block's joined rows. Not if an outer join can make it NULL, as that happens in
+/// any shard.
 fn key_in<'a>(
     statement: &Statement<'_>,
     all: &[RoutedTable<'a>],
@@ -86,7 +87,7 @@ fn key_in<'a>(
     key_of(statement, all, column).filter(|_| is_kept)
 }
 
-/// The sharding key that a column of a stored or derived table is.
+/// A column of a stored or derived table as a sharding key, if it is one.
 fn key_of<'a>(
     statement: &Statement<'_>,
     all: &[RoutedTable<'a>],
@@ -103,12 +104,12 @@ fn key_of<'a>(
     }
 }
 
-/// What a shard has of a table or of a join.
+/// Which rows of a table or join one shard has.
 #[derive(Clone, Copy)]
 enum Rows<'s, 'a> {
-    /// All that a joined row can need.
+    /// Every shard has all the rows that a join can need.
     Everywhere,
-    /// Those that come from its rows of this table.
+    /// Each shard has only the rows that come from its part of this table.
     Sharded(&'s RoutedTable<'a>),
 }
 
@@ -119,7 +120,7 @@ struct Finder<'f, 's, 'a> {
 }
 
 impl<'s, 'a> Finder<'_, 's, 'a> {
-    /// None: rows of several shards may meet in the block.
+    /// How a block's joined rows are spread over the shards. `None` if it may join rows of different shards.
     fn joined_rows(&self, block: &Block) -> Option<Rows<'s, 'a>> {
         let mut sharded = Vec::new();
         for table in self.tables_of(block) {
@@ -166,7 +167,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
         }
     }
 
-    /// None: the results of the shards are not parts of the derived table.
+    /// How a derived table's rows are spread over the shards. `None` if it is not the union of the shards' results.
     fn derived_rows(&self, block: &Block) -> Option<Rows<'s, 'a>> {
         let (statement, all) = (self.statement, self.all);
         let Statement { tree, names, .. } = statement;
@@ -192,7 +193,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
         let is_distinct = tree.is_distinct(block.node) == Some(true);
         let list = tree.child(block.node, |it| it == NodeKind::SelectList)?;
         let is_whole = match rows {
-            // Each shard might number equal rows differently.
+            // With a window function, each shard might number equal rows differently.
             Rows::Everywhere => !tree
                 .descendants(block.query)
                 .any(|it| tree.kind(it) == NodeKind::Over),
@@ -204,7 +205,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
         is_whole.then_some(rows)
     }
 
-    /// Whether the only rows of each table that matter to a row of the anchor lie in that row's shard.
+    /// Whether all `tables` are joined to `anchor` on equal sharding keys, so that matching rows are in the same shard.
     fn ties_all(&self, tables: &[TableId], anchor: TableId) -> bool {
         let key = |column: &ColumnName| {
             let (table, name) = (
@@ -226,7 +227,7 @@ impl<'s, 'a> Finder<'_, 's, 'a> {
     }
 }
 
-/// The common table expressions that these parts use, also through each other. None: the statement uses one of them twice.
+/// The common table expressions that these parts use, directly or indirectly. `None` if the statement uses one twice.
 fn common_tables(statement: &Statement<'_>, parts: &[NodeId]) -> Option<Vec<(TableId, NodeId)>> {
     let Statement { tree, names, .. } = statement;
     let uses = names.tables.iter().enumerate();
@@ -262,7 +263,7 @@ fn is_lateral(statement: &Statement<'_>, table: TableId) -> bool {
     statement.tree.kind(statement.names.table(table).node) == NodeKind::Derived { lateral: true }
 }
 
-/// In `SELECT (SELECT SUM(t.a)) FROM t` the sum belongs to the outer block, where nobody would look for it.
+/// Whether a subquery aggregates outer columns. In `SELECT (SELECT SUM(t.a)) FROM t`, SUM belongs to the outer block.
 fn has_outer_aggregate(statement: &Statement<'_>) -> bool {
     let Statement { tree, names, .. } = statement;
     let is_aggregate = |it: &NodeId| matches!(tree.kind(*it), NodeKind::Call { function, .. } if function.is_aggregate());

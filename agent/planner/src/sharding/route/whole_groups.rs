@@ -17,7 +17,7 @@ pub fn has_whole_groups(
 ) -> bool {
     let tree = statement.tree;
     let own = own_nodes(tree, block);
-    // A window that refers to a named one has its partitions, and the named one is checked in its turn.
+    // A window that refers to a named window inherits its partitions, and the named one is checked separately.
     let is_partitioned = |window: &NodeId| {
         tree.children(*window).any(|part| match tree.kind(part) {
             NodeKind::Name => true,
@@ -62,7 +62,7 @@ pub fn is_grouped(tree: &Tree, own: &[NodeId]) -> bool {
     })
 }
 
-/// The expressions that a block groups by. None: it has no GROUP BY, has ROLLUP, or has positions that count the columns of a `*`.
+/// A block's GROUP BY expressions. `None` if it has no GROUP BY, has ROLLUP, or uses positions together with `*`.
 pub fn group_keys(statement: &Statement<'_>, block: &Block) -> Option<Vec<NodeId>> {
     let tree = statement.tree;
     let group = tree.child(block.node, |it| it == NodeKind::GroupBy { rollup: false })?;
@@ -75,7 +75,7 @@ pub fn group_keys(statement: &Statement<'_>, block: &Block) -> Option<Vec<NodeId
     keys.collect()
 }
 
-/// The expression that an entry of GROUP BY stands for: that of the item whose name or number it is, or itself.
+/// Resolves a GROUP BY entry: an alias or position gives the select item's expression, and anything else is unchanged.
 pub fn key_of(statement: &Statement<'_>, block: &Block, node: NodeId) -> NodeId {
     let Statement { tree, names, .. } = statement;
     let node = tree.bare(node);
@@ -94,7 +94,7 @@ pub fn key_of(statement: &Statement<'_>, block: &Block, node: NodeId) -> NodeId 
     item.map_or(node, |it| value_of(tree, it))
 }
 
-/// Whether two expressions are one: the same column, or the same text with the same columns.
+/// Whether two expressions are equivalent: the same column, or the same text with the same columns.
 pub fn is_same(statement: &Statement<'_>, one: NodeId, other: NodeId) -> bool {
     let Statement {
         tree, names, sql, ..

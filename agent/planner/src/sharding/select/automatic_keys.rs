@@ -20,11 +20,11 @@ use crate::sharding::table::RoutedTable;
 struct Lookup {
     own: NodeId,
     other: NodeId,
-    /// `own` is in the select list of a subquery.
+    /// Whether `own` is in the select list of a subquery.
     is_item: bool,
 }
 
-/// For a statement that reads a union of shards.
+/// Wraps the columns on which an automatic index could miss rows, in a statement that reads a union of shards.
 pub fn avoid_automatic_keys(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -36,8 +36,8 @@ pub fn avoid_automatic_keys(
     }
 }
 
-/// The statement with the BIT, ENUM and SET items of its subqueries wrapped. That comes before planning, because the shards may
-/// compute a whole subquery, and its items are then replaced. None: it has no such item.
+/// Wraps the BIT, ENUM and SET items of subqueries. This is done before planning, because the shards may compute a
+/// whole subquery, whose items are then replaced. `None` if there is no such item.
 pub fn with_wrapped_items(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Vec<u8>> {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -56,14 +56,14 @@ pub fn with_wrapped_items(statement: &Statement<'_>, all: &[RoutedTable<'_>]) ->
     Some(splices.apply(statement.sql).bytes)
 }
 
-/// Both directions of `a = b` and of `a IN (SELECT b ..)`.
+/// The possible index lookups for `a = b` and `a IN (SELECT b ..)`, in both directions.
 fn lookups(statement: &Statement<'_>, condition: NodeId) -> Vec<Lookup> {
     let tree = statement.tree;
     let sides: Vec<NodeId> = tree.children(condition).collect();
     let [left, right] = sides[..] else {
         return Vec::new();
     };
-    // Groups are not looked up in an index, and GROUP BY may name the item.
+    // Skip grouped subqueries: their groups are not looked up in an index, and GROUP BY may name the item.
     let groups = |it: &Block| {
         tree.child(it.node, |it| matches!(it, NodeKind::GroupBy { .. }))
             .is_some()
@@ -93,7 +93,7 @@ fn lookups(statement: &Statement<'_>, condition: NodeId) -> Vec<Lookup> {
     .collect()
 }
 
-/// The values of a row, or the expression itself.
+/// The values of a row constructor, or else the expression itself.
 fn values(tree: &Tree, node: NodeId) -> Vec<NodeId> {
     let node = tree.bare(node);
     match tree.kind(node) {
@@ -109,7 +109,7 @@ fn table_of(statement: &Statement<'_>, node: NodeId) -> Option<TableId> {
     }
 }
 
-/// None: the node is no column of a stored table.
+/// The kind of the stored column that a node refers to. `None` if it is not such a column.
 fn kind(statement: &Statement<'_>, all: &[RoutedTable<'_>], node: NodeId) -> Option<ColumnKind> {
     let Statement {
         tree, sql, names, ..
@@ -130,7 +130,8 @@ impl Lookup {
             return;
         };
         splices.insert(tree.span(own).start, before);
-        // An insertion at the very end of a clause would remain when the clause is replaced.
+        // Replace the name instead of inserting after it: an insertion at a clause's end would survive replacing the
+        // clause.
         match self.is_item {
             true => splices.insert(tree.span(own).end, after),
             false => splices.replace(
@@ -140,7 +141,7 @@ impl Lookup {
         }
     }
 
-    /// What goes before and after the column, if an index on it might not find the other value.
+    /// The SQL to put before and after the column, if an automatic index on it might miss the other value.
     fn wrapper(
         &self,
         statement: &Statement<'_>,

@@ -13,14 +13,14 @@ use crate::sharding::context::Statement;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::{RoutedTable, identity};
 
-/// A statement with its stored tables.
+/// Resolves the columns of a statement, given its stored tables.
 pub struct ColumnResolver<'s, 'a> {
     pub statement: &'s Statement<'a>,
     pub all: &'s [RoutedTable<'a>],
 }
 
 impl<'a> ColumnResolver<'_, 'a> {
-    /// A column with the name of its table before it.
+    /// A column's name, qualified by its table's alias or name.
     pub fn text_of(&self, table: TableId, column: &Column) -> Vec<u8> {
         let alias = self.statement.names.table(table).alias;
         let alias = alias.map(|it| it.name_of(self.statement.sql).into_owned());
@@ -29,7 +29,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         [&quoted(&name)[..], b".", &quoted(column.name.as_bytes())].concat()
     }
 
-    /// The columns of a star. None: they are not known one by one.
+    /// The columns that a `*` expands to. `None` if they cannot be listed.
     pub fn columns_of(
         &self,
         star: NodeId,
@@ -74,7 +74,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         Some(columns)
     }
 
-    /// The stored column that a node is, by its own name or by an alias of the list.
+    /// The stored column that a node refers to, directly or through an alias in the select list.
     pub fn stored(&self, node: NodeId) -> Option<(TableId, &'a Column)> {
         let Statement { tree, names, .. } = self.statement;
         let mut node = tree.bare(node);
@@ -91,7 +91,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         ))
     }
 
-    /// Whether a column is added to GROUP BY, because ANY_VALUE would change its type and the keys there allow only one row of its table.
+    /// Whether to add a column to GROUP BY: ANY_VALUE would change its type, and `keys` identify one row of its table.
     pub fn joins_group(&self, (table, column): (TableId, &Column), keys: &[NodeId]) -> bool {
         let changes = matches!(
             column.kind,
@@ -113,7 +113,7 @@ impl<'a> ColumnResolver<'_, 'a> {
         })
     }
 
-    /// The stored column of an expression of ORDER BY, which may be a place in the list.
+    /// The stored column that an ORDER BY expression refers to. The expression may be a position in the select list.
     pub fn sorted(&self, node: NodeId, block: &Block) -> Option<(TableId, &'a Column)> {
         let tree = self.statement.tree;
         let node = tree.bare(node);

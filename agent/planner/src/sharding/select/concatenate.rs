@@ -9,7 +9,7 @@ use crate::sharding::plan::Part;
 use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 
-/// The statement for each replica set with shards of `anchor`, to which all other tables are tied.
+/// One statement for each replica set that has shards of `anchor`. All other tables must be in the same shards as it.
 pub fn parts(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -22,7 +22,7 @@ pub fn parts(
     shards_by_set(anchor).into_values().map(part).collect()
 }
 
-/// The tables of a unit in these shards alone.
+/// Copies a unit's tables, restricted to these shards.
 pub fn restricted<'a>(all: &[RoutedTable<'a>], shards: &[usize]) -> Vec<RoutedTable<'a>> {
     let mut own = all.to_vec();
     for table in own.iter_mut().filter(|it| !it.is_copied) {
@@ -31,8 +31,8 @@ pub fn restricted<'a>(all: &[RoutedTable<'a>], shards: &[usize]) -> Vec<RoutedTa
     own
 }
 
-/// The only table of a query without ORDER BY or LIMIT that makes its result row by row. Unlike a
-/// [`super::listing::Listing`], it may lock its rows and call any function.
+/// The only table of a query that has no ORDER BY or LIMIT, and computes each result row from one table row. Unlike a
+/// [`super::listing::Listing`], the query may lock its rows and call any function.
 pub fn scanned_table<'s, 'a>(
     statement: &Statement<'_>,
     all: &'s [RoutedTable<'a>],

@@ -20,7 +20,7 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::route::whole_groups::{is_same, key_of};
 use crate::sharding::table::{RoutedTable, path, unqualify};
 
-/// Marks them in all blocks that read unions.
+/// Rewrites the columns that depend on GROUP BY, in every block that reads a union of shards.
 pub fn put_dependents(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -63,7 +63,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
         }
     }
 
-    /// Adds a column to GROUP BY, where that is better than ANY_VALUE. Returns whether it is.
+    /// Adds a column to GROUP BY if that is better than ANY_VALUE, and returns whether it did.
     fn group_by(&self, column: (TableId, &Column), keys: &[NodeId], splices: &mut Splices) -> bool {
         let tree = self.statement.tree;
         let group = tree.child(self.block.node, |it| matches!(it, NodeKind::GroupBy { .. }));
@@ -86,7 +86,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
         order.filter(|_| is_whole)
     }
 
-    /// What tells the server that there is one value, and what is grouped by. None: nothing is grouped.
+    /// The edits that mark dependent columns as having one value per group, and the GROUP BY keys. `None` if ungrouped.
     fn marks(&self) -> Option<(Splices, Vec<NodeId>)> {
         let tree = self.statement.tree;
         let child = |kind: NodeKind| tree.child(self.block.node, |it| it == kind);
@@ -107,7 +107,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
         Some((splices, keys))
     }
 
-    /// ANY_VALUE makes a text of an ENUM or SET: it is sorted by its number, and refused where that may matter otherwise.
+    /// ANY_VALUE turns an ENUM or SET into text. So sort such a column by its number, and refuse other numeric uses.
     fn keep_numbers(&self, keys: &[NodeId], marks: &mut Splices) -> Result<(), Refusal> {
         let (statement, tree) = (self.statement, self.statement.tree);
         let named = self.named();
@@ -163,7 +163,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
                 }
             }
             NodeKind::Subquery => {}
-            // With OVER it is no aggregate, and what it reads is one value for each group, too.
+            // A call with OVER is no aggregate, so its arguments must also have one value per group.
             NodeKind::Over => {
                 for part in tree.children(node) {
                     for inner in tree.children(part) {
@@ -211,7 +211,7 @@ impl<'s, 'a> Dependents<'s, 'a> {
         splices.replace(tree.span(star), items.join(&b", "[..]));
     }
 
-    /// The block as a server checks it, on the tables of one shard and without any rows. None: it cannot stand alone.
+    /// A query without rows that has MySQL check the block on one shard's real tables. `None` if it cannot run alone.
     fn check(&self, set: usize) -> Option<Fetch> {
         let Statement {
             tree, names, sql, ..

@@ -16,7 +16,7 @@ pub struct Listing<'s, 'a> {
     pub statement: &'s Statement<'a>,
     pub all: &'s [RoutedTable<'a>],
     pub block: &'s Block,
-    /// Each row of the result comes from one of this table's shards.
+    /// The table whose shards the result rows come from.
     pub anchor: &'s RoutedTable<'a>,
     pub list: NodeId,
     pub order: Option<NodeId>,
@@ -25,7 +25,7 @@ pub struct Listing<'s, 'a> {
 }
 
 impl<'s, 'a> Listing<'s, 'a> {
-    /// None: the query is of another kind, or locks rows, or means something else on each server.
+    /// The query as a listing. `None` if it is of another kind, locks rows, or may give different values per server.
     pub fn of(statement: &'s Statement<'a>, all: &'s [RoutedTable<'a>]) -> Option<Self> {
         let Statement { tree, sql, .. } = statement;
         let block = outermost_block(statement)?;
@@ -45,7 +45,7 @@ impl<'s, 'a> Listing<'s, 'a> {
             Some(node) => Some((node, page(statement, node)?)),
             None => None,
         };
-        // A page is small enough for one server, which gives NOW() the same value in all rows.
+        // With a LIMIT, leave NOW() and the like to one server, so all rows get the same value. A page is small enough.
         if limit.is_some() && !is_repeatable_with_subqueries(tree, sql, list) {
             return None;
         }
@@ -62,7 +62,7 @@ impl<'s, 'a> Listing<'s, 'a> {
     }
 }
 
-/// The SELECT that is the whole statement. None: it is a UNION, or stands in parentheses.
+/// The statement's top-level SELECT. `None` if the statement is a UNION, or is in parentheses.
 pub fn outermost_block<'a>(statement: &Statement<'a>) -> Option<&'a Block> {
     let tree = statement.tree;
     let select = tree.child(tree.root(), |it| matches!(it, NodeKind::Select { .. }))?;
@@ -104,7 +104,7 @@ pub fn has_version_comment(statement: &Statement<'_>) -> bool {
     statement.sql.windows(3).any(|it| it == b"/*!")
 }
 
-/// None: the numbers are no literals, or no row is asked for.
+/// The offset and count of a LIMIT clause. `None` if they are not literals, or the count is 0.
 pub fn page(statement: &Statement<'_>, limit: NodeId) -> Option<Page> {
     let tree = statement.tree;
     let numbers = tree.children(limit).map(|it| number(statement.text(it)));

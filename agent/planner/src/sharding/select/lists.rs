@@ -15,16 +15,16 @@ use crate::sharding::route::joins::sharding_key_of;
 use crate::sharding::sql::literal::Key;
 use crate::sharding::table::{RoutedTable, identity, owners};
 
-/// A list with so many values is worth the work of this module.
+/// An IN list with at least this many values counts as long, and is worth optimising.
 pub const LONG_LIST: usize = 8;
 
-/// Where rows with this sharding key lie. None: that is not known.
+/// The shards that can have rows with this sharding key. `None` if that is unknown.
 pub fn shards_of(table: &RoutedTable<'_>, key: Key<'_>) -> Option<Vec<usize>> {
     let id = identity::id_of(table.table?.primary()?, &[key]).ok()?;
     Some(owners(table, Destination::One(id)))
 }
 
-/// Divides the client's lists of sharding keys among the shards, and notes other long lists.
+/// Splits IN lists of sharding keys so that each shard gets only its own values, and records other long lists.
 pub fn divide(statement: &Statement<'_>, table: &mut RoutedTable<'_>) {
     let Statement {
         tree, names, sql, ..
@@ -85,7 +85,7 @@ pub fn with_hints(statement: &Statement<'_>, all: &[RoutedTable<'_>], mut route:
     route
 }
 
-/// Has the server estimate long lists from its statistics. Otherwise it searches the index twice more for each value, in each shard.
+/// Adds a hint to estimate long IN lists from statistics. Otherwise each shard makes two index dives for every value.
 pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
     let text = &part.text.bytes;
     let select =
@@ -93,7 +93,7 @@ pub fn skip_index_dives(part: &mut Part, options: &LexOptions) {
     let Some(end) = select.map(|it| it.span.end) else {
         return;
     };
-    // A SELECT takes one comment of hints, and a statement one value for a variable.
+    // Add no hint if there may be one already: a SELECT allows one hint comment, and one SET_VAR per variable.
     let has_own = text[end..].trim_ascii_start().starts_with(b"/*")
         || text
             .windows(7)

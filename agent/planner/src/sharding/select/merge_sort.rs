@@ -16,11 +16,11 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::merged::{Form, Merged, ZERO_DATE_MARK};
 use crate::sharding::sql::select_item::value_of;
 
-/// MySQL may sort longer strings by their beginning alone: see `max_sort_length`.
+/// MySQL may sort longer strings by only a prefix: see `max_sort_length`.
 const SORTED_LENGTH_MAX: usize = 255;
 
-/// Appends the key to the select list, and returns the forms and directions of its parts.
-/// None: the listing is sorted by something other than columns that have a key.
+/// Appends the sort key to the select list, and returns the forms and directions of its parts. `None` if ORDER BY has
+/// anything but columns whose type has a sort key.
 pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<(Form, bool)>> {
     let Listing { statement, all, .. } = *listing;
     let tree = statement.tree;
@@ -52,7 +52,7 @@ pub fn put_keys(listing: &Listing<'_, '_>, splices: &mut Splices) -> Option<Vec<
     Some(order.keys)
 }
 
-/// The DATE and DATETIME columns that a page shows or is sorted by. A union makes 0000-00-00 of a date that `sql_mode` forbids.
+/// The DATE and DATETIME columns that a page returns or sorts by. A union zeroes a date that `sql_mode` forbids.
 pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
     let Listing { statement, all, .. } = *listing;
     let (tree, resolver) = (statement.tree, ColumnResolver { statement, all });
@@ -69,7 +69,7 @@ pub fn page_dates(listing: &Listing<'_, '_>) -> Vec<String> {
                 .columns_of(node, &listing.block.tables)
                 .unwrap_or_default(),
             NodeKind::Column => resolver.stored(node).into_iter().collect(),
-            // The star of COUNT(*) is in a subquery too.
+            // Skip subqueries. In a listing, the star of COUNT(*) can only occur in one.
             NodeKind::Subquery => continue,
             _ => Vec::new(),
         };
@@ -97,7 +97,7 @@ pub fn sort_key<'c>(
         keys.push((form, descends));
         texts.push(format!("IFNULL(CONCAT({text}), '')"));
     }
-    // The connection's character set may have several bytes for a digit.
+    // Convert to ASCII, because the connection's character set may use several bytes per digit.
     let text = format!(
         "CAST(CONVERT(CONCAT('|', {}) USING ascii) AS BINARY)",
         texts.join(", ',', ")
@@ -111,7 +111,7 @@ pub fn sort_key<'c>(
     ))
 }
 
-/// The client's own text for a column of ORDER BY. With another spelling, shards would select it twice.
+/// The client's own spelling of an ORDER BY column. With another spelling, the shards would select the column twice.
 fn spelling(statement: &Statement<'_>, node: NodeId) -> Option<Vec<u8>> {
     let node = statement.tree.bare(node);
     let node = match statement.names.column(node)?.owner {
@@ -121,12 +121,12 @@ fn spelling(statement: &Statement<'_>, node: NodeId) -> Option<Vec<u8>> {
     Some(statement.text(node).to_vec())
 }
 
-/// Whether ORDER BY looks at the whole of each value.
+/// Whether ORDER BY compares the column's whole values, and not just a prefix.
 pub fn is_sorted_in_full(column: &Column) -> bool {
     !column.kind.is_string() || column.size(0).is_some_and(|it| it <= SORTED_LENGTH_MAX)
 }
 
-/// The sort key of a column, which the query calls `name`. None: its type has none.
+/// The sort key expression for a column that the query calls `name`. `None` if its type has no sort key.
 pub fn key(column: &Column, name: &str) -> Option<(Form, String)> {
     Some(match column.kind {
         ColumnKind::Json | ColumnKind::Geometry | ColumnKind::Vector | ColumnKind::Other => {
@@ -135,7 +135,7 @@ pub fn key(column: &Column, name: &str) -> Option<(Form, String)> {
         ColumnKind::Binary | ColumnKind::FixedBinary(_) => {
             (Form::Weights, format!("HEX({name}), ':'"))
         }
-        // Their weights have several levels, each of which would have to be filled.
+        // The weights of these collations have several levels, each of which would need padding.
         ColumnKind::Text | ColumnKind::FixedText if column.collation.ends_with("czech_cs") => {
             return None;
         }
@@ -154,7 +154,7 @@ pub fn key(column: &Column, name: &str) -> Option<(Form, String)> {
         }
         ColumnKind::Double | ColumnKind::Float => (Form::Double, format!("{name} + 0e0")),
         ColumnKind::Named => (Form::Exact, format!("CAST({name} AS UNSIGNED)")),
-        // Local time repeats an hour each year.
+        // Sort a TIMESTAMP by Unix time, because local time repeats an hour each year.
         _ if column.definition.starts_with("timestamp") => {
             (Form::Exact, format!("UNIX_TIMESTAMP({name})"))
         }

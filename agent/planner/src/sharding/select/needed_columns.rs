@@ -54,15 +54,15 @@ pub fn needed<'a>(
         });
     }
     let mut columns = named(tree.root(), &[&filters[..], &left_to_shards].concat());
-    // The others stay, because ONLY_FULL_GROUP_BY learns from `a = 1` that `a` has one value.
-    // Not those on BIT columns: MySQL compares BIT with a string differently in the index that it
-    // makes for a derived table, so a second evaluation could drop rows that the shards found.
+    // Other filters also stay in the outer query, because ONLY_FULL_GROUP_BY infers from `a = 1` that `a` has one
+    // value. Filters on BIT columns do not: MySQL's automatic index on a derived table compares BIT with a string
+    // differently, so a second evaluation could drop rows that the shards found.
     let keeps_filter_in_shards =
         |column: &&Column| !columns.contains(column) || column.kind == ColumnKind::Bit;
     let needs_more = |filter: &NodeId| named(*filter, &[]).iter().any(keeps_filter_in_shards);
     left_to_shards.extend(filters.into_iter().filter(needs_more));
     if columns.is_empty() {
-        // COUNT(*) needs rows, whatever is in them.
+        // If no column is needed, select any one: COUNT(*) still needs the rows.
         columns.extend(all.first());
     }
     Ok(Needed {
@@ -71,7 +71,7 @@ pub fn needed<'a>(
     })
 }
 
-/// The names below `root` that may mean a column of the table.
+/// The names under `root` that may refer to a column of the table.
 fn column_names(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
@@ -121,7 +121,7 @@ fn reads_all(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
             NodeKind::Join(Natural | NaturalLeft | NaturalRight)
         )
     };
-    // `EXISTS (SELECT * FROM t WHERE ..)` reads no column by its star.
+    // The `*` in `EXISTS (SELECT * FROM t WHERE ..)` reads no column.
     let only_counts = || {
         let is_plain = |it| {
             matches!(

@@ -24,34 +24,34 @@ use crate::sharding::plan::query::{Item, Query};
 use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::clauses::add_condition;
 
-/// A larger LIMIT usually means "all rows", and a probe would read them for nothing.
+/// A larger LIMIT usually means "all rows", so a probe would be wasted.
 const COUNT_MAX: u64 = 1_000_000;
 
 pub struct Bounds {
-    /// Every row of the page satisfies it.
+    /// A SQL condition that every row of the page satisfies.
     pub condition: String,
-    /// The rows before the page that it excludes.
+    /// How many rows before the page the condition excludes.
     pub skipped: u64,
 }
 
 /// The first column of ORDER BY.
 struct SortColumn<'a> {
-    /// With the name of its table.
+    /// The column's name, qualified by its table.
     name: String,
     column: &'a Column,
     descends: bool,
 }
 
-/// What a probe has found, as one literal for each replica set. Conditions name them all, so that
-/// the planner never compares values.
+/// The sort values that a probe found, as one literal per replica set. The bounds use them all, so that the planner
+/// never has to compare values.
 struct Extremes {
-    /// Those that come first in the order.
+    /// Each replica set's first value in sort order.
     firsts: Vec<String>,
-    /// Those that come last. Empty unless every shard had all the rows that it was asked for.
+    /// Each replica set's last value in sort order. Empty unless every shard had all the requested rows.
     lasts: Vec<String>,
 }
 
-/// None: the page is too small to pay for the probe, or has no bounds.
+/// Probes the shards for bounds on a page. `None` if the page is too small to be worth it, or no bounds are found.
 pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     let statement = listing.statement;
     let (Some((_, page)), Some(sort)) = (listing.limit, SortColumn::of(listing)) else {
@@ -59,7 +59,7 @@ pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     };
     let worthwhile = statement.catalog.rows_worth_a_probe();
     let shards = listing.anchor.shards.len() as u64;
-    // All steps must see the same rows, which NOW() in a condition would prevent.
+    // All queries must see the same rows, which NOW() in a condition would prevent.
     if page.end().saturating_mul(shards - 1) < worthwhile
         || page.count > COUNT_MAX
         || !statement.catalog.has_snapshot()
@@ -94,7 +94,7 @@ pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     }))
 }
 
-/// Reads the sort column of these rows of each shard.
+/// Reads the first and last sort values within the range `rows` of each shard.
 fn probe(
     listing: &Listing<'_, '_>,
     sort: &SortColumn<'_>,
@@ -186,7 +186,8 @@ fn in_each_shard(
 }
 
 impl<'a> SortColumn<'a> {
-    /// None: it is no column, or a comparison with a literal might disagree with its sort order.
+    /// The first ORDER BY column. `None` if it is an expression, or if comparing it with a literal might disagree with
+    /// its sort order.
     fn of(listing: &Listing<'_, 'a>) -> Option<Self> {
         let Listing { statement, all, .. } = *listing;
         let tree = statement.tree;
@@ -213,7 +214,7 @@ impl<'a> SortColumn<'a> {
         matches!(self.column.kind, ColumnKind::Date | ColumnKind::DateTime)
     }
 
-    /// What the probe reads. Dates are read as numbers, because a union turns invalid ones into zeros.
+    /// The expression that the probe reads. Dates are read as numbers, because a union turns invalid ones into zeros.
     fn value(&self) -> String {
         match self.column.kind {
             ColumnKind::Date => format!("({} + 0) * 1000000", self.name),
@@ -222,8 +223,8 @@ impl<'a> SortColumn<'a> {
         }
     }
 
-    /// Turns such a value into a bound. That is NULL for a date that has no literal, and for a
-    /// TIMESTAMP near a change of daylight saving time, where local times are out of order.
+    /// Converts a probed value into a bound. That is NULL for a date that has no literal, and for a TIMESTAMP near a
+    /// change of daylight saving time, where local times are out of order.
     fn bound(&self, value: &str) -> String {
         if !self.is_date() {
             return value.to_owned();
@@ -238,19 +239,19 @@ impl<'a> SortColumn<'a> {
         format!("IF({is_usable}, {}, NULL)", moved(0))
     }
 
-    /// Not after the last of these values.
+    /// The condition for rows that do not sort after the last of `values`.
     fn not_after(&self, values: &[String]) -> String {
         let operator = if self.descends { ">=" } else { "<=" };
         self.compared(operator, values, " OR ")
     }
 
-    /// Before the first of these values.
+    /// The condition for rows that sort before the first of `values`.
     fn before(&self, values: &[String]) -> String {
         let operator = if self.descends { ">" } else { "<" };
         self.compared(operator, values, " AND ")
     }
 
-    /// Exactly the rows that [`Self::before`] leaves.
+    /// The condition for exactly the rows that [`Self::before`] excludes.
     fn not_before(&self, values: &[String]) -> String {
         let operator = if self.descends { "<=" } else { ">=" };
         self.compared(operator, values, " OR ")

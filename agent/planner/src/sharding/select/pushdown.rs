@@ -45,13 +45,13 @@ use crate::sharding::table::{RoutedTable, unqualify};
 /// A column that each shard sends.
 struct Partial {
     text: Vec<u8>,
-    /// Set if it is a subquery: its tables have other names in each shard.
+    /// Set if the column is a subquery, whose table names must be rewritten for each shard.
     subquery: Option<NodeId>,
-    /// Its type. None: only a server knows it.
+    /// The column's type. `None` if only MySQL knows it.
     column: Option<Column>,
-    /// It means the same on every server.
+    /// Whether the expression gives the same value on every server.
     is_repeatable: bool,
-    /// By this the shards group.
+    /// Whether the shards group by this column.
     is_key: bool,
     /// The aggregate function that combines the values of several shards.
     combiner: Option<&'static str>,
@@ -65,17 +65,17 @@ struct Pushdown<'s, 'a> {
     shape: Shape,
     unit: Unit<'s, 'a>,
     named: ColumnResolver<'s, 'a>,
-    /// What changes in every shard's text: names lose the keyspace, which is no schema on any server, and years keep their values.
+    /// The edits for all shards: remove keyspace qualifiers, which name no real schema, and preserve YEAR() results.
     unqualified: Splices,
-    /// Expressions by which the client's text groups.
+    /// The client's GROUP BY expressions, each with the index of its column among those that the shards send.
     keys: Vec<(NodeId, usize)>,
-    /// Set if the shards send rows of the result, and not what it is computed from.
+    /// Set if the shards send final result rows, and not the inputs for computing them.
     finished: Option<Finished>,
     partials: RefCell<Vec<Partial>>,
     splices: RefCell<Splices>,
 }
 
-/// Puts the shards' results in the place of the tables of each block that allows it, and returns those tables.
+/// Replaces the tables of each block that can be pushed down by the shards' results. Returns the replaced tables.
 pub fn push_down(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -88,7 +88,7 @@ pub fn push_down(
         return done;
     }
     for block in outermost_first(statement) {
-        // A subquery of a unit has gone to the shards with it.
+        // Skip a subquery that was already pushed down as part of an enclosing unit.
         let is_done = |it: &TableId| done.contains(it);
         if block.tables.iter().any(is_done) {
             continue;
@@ -108,7 +108,7 @@ pub fn push_down(
     done
 }
 
-/// Whether the answering server cannot read the table in a single schema of its own.
+/// Whether the answering server needs a union or a fetch, because the table is not in a single schema on it.
 fn needs_union(table: &RoutedTable<'_>, set: usize) -> bool {
     match table.shards[..] {
         _ if table.is_copied => false,
@@ -119,7 +119,7 @@ fn needs_union(table: &RoutedTable<'_>, set: usize) -> bool {
     }
 }
 
-/// The blocks, each after those that could take it along to the shards. A common table expression is used by what follows it.
+/// The blocks, each after any that could push it down as its own part. So a common table expression follows its users.
 fn outermost_first<'a>(statement: &Statement<'a>) -> Vec<&'a Block> {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -180,7 +180,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             ([_], [_]) if shape.has_windows || shape.has_having => {
                 self.has_whole_groups() || self.top_ranks().is_some()
             }
-            // The union of one table's shards gets its conditions, and most limits, without this.
+            // A plain union of one table's shards already applies its conditions, and most limits, in the shards.
             ([only], [_]) => {
                 shape.limit.is_some()
                     && (!limits_rows(self.statement, only)
@@ -198,12 +198,13 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         gains && tables.iter().any(|it| needs_union(it, set)) && tables.iter().all(keeps_reduction)
     }
 
-    /// Whether the conditions that the planner has added to a table can stand in the block's WHERE.
+    /// Whether the conditions that the planner has added to a table can go into the block's WHERE.
     fn takes_conditions_of(&self, table: &RoutedTable<'_>) -> bool {
         self.block.tables.contains(&table.id) && !self.statement.names.table(table.id).null_supplied
     }
 
-    /// A fetch of plain rows refuses a date that `sql_mode` forbids. One that first unites its shards has made it zero by then.
+    /// Whether dates come from other replica sets. A plain fetch refuses one that `sql_mode` forbids, but a union would
+    /// zero it first.
     fn ships_dates(&self, table: &RoutedTable<'_>, set: usize) -> bool {
         shards_by_set(table).keys().any(|it| *it != set)
             && needed(self.statement, table).is_ok_and(|it| it.columns.iter().any(|it| is_date(it)))
@@ -249,7 +250,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         has_whole_groups(self.statement, self.block, |it| self.is_sharded_by(it))
     }
 
-    /// A clause of the block.
+    /// The block's clause of this kind, if it has one.
     fn clause(&self, kind: NodeKind) -> Option<NodeId> {
         self.statement.tree.child(self.block.node, |it| it == kind)
     }
@@ -296,7 +297,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         self.statement.names.column(node).map(|it| it.owner)
     }
 
-    /// The item that a number in GROUP BY or ORDER BY means.
+    /// The select list index that a position in GROUP BY or ORDER BY refers to.
     fn place(&self, node: NodeId) -> Option<usize> {
         let text = self.statement.tree.span(node).of(self.statement.sql);
         let number: usize = std::str::from_utf8(text).ok()?.parse().ok()?;
@@ -308,7 +309,7 @@ impl<'s, 'a> Pushdown<'s, 'a> {
         self.splices.borrow_mut().replace(span, with);
     }
 
-    /// Adds a column to what shards send, unless they do. It reads this node.
+    /// Adds a column computed from `node` to those that the shards send, unless it is there already. Returns its index.
     fn partial(&self, node: NodeId, text: Vec<u8>, column: Option<Column>) -> usize {
         let Statement { tree, sql, .. } = self.statement;
         let mut partials = self.partials.borrow_mut();

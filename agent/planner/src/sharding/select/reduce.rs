@@ -27,14 +27,14 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::route::joins::{follow_joins, sharding_key_of};
 use crate::sharding::table::RoutedTable;
 
-/// Reading so few rows of a table costs less than a probe that would reduce them.
+/// With at most this many rows, reading the table costs less than a probe to reduce it.
 const FEW_ROWS: u64 = 200;
-/// A table with so few rows is probed just to learn their shards.
+/// A table with at most this many rows is probed just to find out which shards they are in.
 const ROWS_TO_LOCATE: u64 = 32;
-/// A table that is known to cost less is visited without asking for estimates.
+/// A table whose known cost is below this is visited without asking MySQL for estimates.
 const CHEAP: u64 = 500;
 
-/// Adds conditions to the tables, and narrows their shards. If it returns a text, that has to be planned instead.
+/// Adds conditions to the tables, and narrows their shards. If it returns SQL, that must be planned instead.
 pub fn reduce<'a>(
     statement: &Statement<'a>,
     all: &mut [RoutedTable<'a>],
@@ -88,7 +88,7 @@ pub fn reduce<'a>(
     Ok(None)
 }
 
-/// Whether one server cannot run the statement on its real tables.
+/// Whether the tables span several shards or replica sets, so that no single server can run the statement as it is.
 pub fn is_spread(all: &[RoutedTable<'_>]) -> bool {
     all.iter().any(|it| !it.is_copied && it.shards.len() > 1) || spans_sets(all)
 }
@@ -101,8 +101,8 @@ fn spans_sets(all: &[RoutedTable<'_>]) -> bool {
     sets.any(|it| Some(it) != first)
 }
 
-/// MATCH needs the real table, which a reduced one is not. INTO returns no rows to end a transaction with, and user variables stay on the
-/// connection that the first probe has taken.
+/// Whether join keys may be passed between tables. Not with MATCH, which needs the real table; INTO, which returns no
+/// rows to end the transaction with; or user variables, which stay on the first probe's connection.
 pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
     let tree = statement.tree;
     !tree
@@ -117,7 +117,7 @@ pub fn may_reduce(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> bool {
         })
 }
 
-/// If only a table's first rows are joined, the joins may drop too many. Then the statement runs again with more of them.
+/// Reduces the tables. If joining only a table's first rows gives too few results, it repeats with more of them.
 fn reduce_until_enough<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
@@ -166,20 +166,20 @@ struct Reducer<'s, 'a> {
     edges: &'s [Edge<'a>],
     limits: KeyLimits,
     first_rows: &'s [Option<FirstRows<'a>>],
-    /// None: not known without asking a server.
+    /// Each table's estimated size. `None` if it is not known without asking a server.
     sizes: Vec<Option<Size>>,
     is_visited: Vec<bool>,
-    /// A probed table takes no further conditions.
+    /// Whether each table has been probed. A probed table gets no further conditions.
     is_probed: Vec<bool>,
-    /// Pairs of a source and a target that it has reduced.
+    /// Pairs of table indexes: a source, and a target that the source's keys have reduced.
     passed: Vec<(usize, usize)>,
     has_estimates: bool,
-    /// The table that is cut to its first rows, although they may be too few.
+    /// The table that is limited to its first rows, which may turn out to be too few.
     uncertain: Option<usize>,
 }
 
 impl<'s, 'a> Reducer<'s, 'a> {
-    /// The edges from a table to those that can still be reduced, except to those that have reduced it.
+    /// The join edges from a table to those that can still be reduced, except to those that have reduced it.
     fn open_edges(&self, source: usize) -> impl Iterator<Item = &'s Edge<'a>> {
         self.edges.iter().filter(move |it| {
             let target = it.target.table;
@@ -221,14 +221,14 @@ impl<'s, 'a> Reducer<'s, 'a> {
         self.next()
     }
 
-    /// Whether fewer rows of the edge's target help: it is read as a union, or it leads to further tables.
+    /// Whether reducing the edge's target helps: it is read as a union, or it is joined to further tables.
     fn may_gain(&self, edge: &Edge<'_>) -> bool {
         let (index, source) = (edge.target.table, edge.source.table);
         let target = &self.all[index];
         if target.is_copied && !self.all[source].is_copied || target.shards.is_empty() {
             return false;
         }
-        // All rows of a parent table drop no row of its children.
+        // The keys of an unfiltered parent table would exclude no row of its child table.
         let is_whole = !sizes::has_conditions(self.statement, &self.all[source])
             && self.first_rows[source].is_none();
         let is_large = self.sizes[source]
@@ -299,7 +299,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         Ok(())
     }
 
-    /// Reads the keys that the edges need, if that is worth a round trip, and restricts the table to the rows that it has seen.
+    /// Reads the join keys that the edges need, if worth a round trip, and restricts the table to the rows found.
     fn probe(
         &mut self,
         index: usize,
@@ -339,10 +339,10 @@ impl<'s, 'a> Reducer<'s, 'a> {
         let Some(rows_max) = wanted.iter().map(|it| self.keys_max(it)).max() else {
             return Ok(None);
         };
-        // Few keys are cheaper for the shards than a semi-join.
+        // With few rows, sending their keys is cheaper for the shards than a semi-join.
         let sent = if rows <= FEW_ROWS { edges } else { &wanted[..] };
         let mut columns = source_columns(sent.iter().copied());
-        // Rows that were costly to find are read again by their primary keys. Very many are likely to repeat their join keys.
+        // Also read primary keys, to refetch rows that were costly to find. Not for very many: join keys likely repeat.
         let expects_repeats = rows > rows_max / 2 && rows > FEW_ROWS;
         let primary = keys::primary(statement, table)?.filter(|it| {
             !expects_repeats
@@ -367,7 +367,7 @@ impl<'s, 'a> Reducer<'s, 'a> {
         Ok(found)
     }
 
-    /// Adds the source to the target's conditions as a subquery, with all columns that join the two. False: that would drop no row.
+    /// Adds the source to the target's conditions as a subquery on all their join columns. False if that drops no row.
     fn join_in_shards(&mut self, edge: &Edge<'a>, edges: &[&Edge<'a>]) -> bool {
         let is_same = |it: &&Edge<'a>| it.target.table == edge.target.table;
         let same: Vec<&Edge<'a>> = edges.iter().copied().filter(is_same).collect();

@@ -16,7 +16,7 @@ use crate::sharding::table::identity::alias;
 pub struct Scan<'s, 'a> {
     statement: &'s Statement<'a>,
     table: &'s RoutedTable<'a>,
-    /// Partitions, alias and index hints.
+    /// The SQL after the table name: partitions, alias and index hints.
     after_name: Vec<u8>,
     lock: Vec<u8>,
 }
@@ -39,8 +39,8 @@ impl<'s, 'a> Scan<'s, 'a> {
         }
     }
 
-    /// In parentheses. `limit` is ORDER BY and LIMIT, or empty. A scan that is part of the client's own statement on the answering
-    /// server is `inline`: only there may it have conditions such as NOW().
+    /// The parenthesized SELECT for one shard. `limit` is ORDER BY and LIMIT, or empty. `inline` means it is part of
+    /// the client's statement on the answering server; only then may it have conditions such as NOW().
     pub fn select(&self, list: &[u8], shard: usize, limit: &[u8], inline: bool) -> Vec<u8> {
         let reduction = &self.table.reduction;
         let added = reduction.own(shard).iter().chain(reduction.joined(shard));
@@ -57,7 +57,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         .concat()
     }
 
-    /// Within a write, a server reads the latest rows and locks them. A query on another server has to ask for that.
+    /// The locking clause. A write locks its source rows implicitly; a fetch from another server needs FOR SHARE.
     fn lock(&self, inline: bool) -> &[u8] {
         let Statement { tree, catalog, .. } = self.statement;
         let is_write = matches!(
@@ -70,12 +70,12 @@ impl<'s, 'a> Scan<'s, 'a> {
         }
     }
 
-    /// A locking read sees the latest rows, not those of the snapshot.
+    /// Whether the scan is a locking read, which sees the latest rows and not the snapshot.
     pub fn locks(&self) -> bool {
         !self.lock(false).is_empty()
     }
 
-    /// For EXPLAIN: without locks or other tables. It has no parentheses, which would look like the call of a function TRADITIONAL.
+    /// The SELECT for EXPLAIN: no locks, other tables or parentheses (`TRADITIONAL (..)` would parse as a call).
     pub fn for_estimate(&self, shard: usize) -> Vec<u8> {
         let own = self
             .table
@@ -119,7 +119,7 @@ impl<'s, 'a> Scan<'s, 'a> {
 /// MySQL sorts a whole table, and ignores an index with the right order, once LIMIT exceeds the table's number of pages. A shard has few
 /// pages, so all shards together would read every row where the unsharded table reads LIMIT rows. This hint prevents that.
 pub fn order_index_hint(statement: &Statement<'_>, table: TableId, limit: u64) -> Option<Vec<u8>> {
-    /// For more rows than these, sorting a shard may really be cheaper than reading it through an index.
+    /// Above this LIMIT, sorting a shard may really be cheaper than reading it through an index.
     const HINTED_ROWS_MAX: u64 = 1_000;
     let name = quoted(&table_name(statement, table));
     let node = statement.names.table(table).node;
@@ -132,7 +132,7 @@ pub fn order_index_hint(statement: &Statement<'_>, table: TableId, limit: u64) -
         .then(|| [b"/*+ ORDER_INDEX(", &name[..], b") */ "].concat())
 }
 
-/// The table's shards, by their replica sets.
+/// The table's shards, grouped by replica set.
 pub fn shards_by_set(table: &RoutedTable<'_>) -> BTreeMap<usize, Vec<usize>> {
     let mut sets: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for shard in &table.shards {
@@ -143,7 +143,7 @@ pub fn shards_by_set(table: &RoutedTable<'_>) -> BTreeMap<usize, Vec<usize>> {
     sets
 }
 
-/// The table's locking clause without OF. Outside of a derived table it would lock nothing.
+/// The table's locking clause without OF. It must go inside a derived table; outside it would lock nothing.
 pub fn lock(statement: &Statement<'_>, table: &RoutedTable<'_>) -> Vec<u8> {
     let Statement { tree, sql, .. } = statement;
     let Some(lock) = table.lock(statement) else {

@@ -21,14 +21,14 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, path, unqualify};
 
-/// The server that answers, and where names without a schema are meant there.
+/// The replica set that runs the statement, and the default schema to use there.
 pub struct Target {
     pub set: usize,
     pub schema: String,
 }
 
 impl Target {
-    /// The one on which most of the rows lie that matter.
+    /// Chooses the replica set that has the most of the shards that the statement needs.
     pub fn of(all: &[RoutedTable<'_>]) -> Self {
         let mut by_set: BTreeMap<usize, (usize, &str)> = BTreeMap::new();
         for table in all.iter().filter(|it| !it.is_copied) {
@@ -38,7 +38,7 @@ impl Target {
             }
         }
         let most = by_set.iter().rev().max_by_key(|(_, (shards, _))| shards);
-        // Nothing matters, or there are only copies: any shard answers.
+        // If no shard is needed, or all tables are copied to every shard, any shard can answer.
         let any = || {
             let shard = all.first()?.keyspace.shards.first()?;
             Some((shard.set, shard.schema.as_str()))
@@ -53,7 +53,7 @@ impl Target {
         }
     }
 
-    /// The one with that shard.
+    /// The target that holds the given shard.
     pub fn at(keyspace: &Keyspace<'_>, shard: usize) -> Self {
         let home = &keyspace.shards[shard];
         Target {
@@ -62,7 +62,7 @@ impl Target {
         }
     }
 
-    /// The whole statement there. What it changes lies in that shard, if one is named.
+    /// Rewrites the whole statement for this target. `shard`, if given, holds the rows that it changes.
     pub fn part(
         self,
         statement: &Statement<'_>,
@@ -73,7 +73,7 @@ impl Target {
         Ok(self.spliced(statement, splices))
     }
 
-    /// What puts every table at its place.
+    /// The edits that replace each table by its shard's table or by a union of shards.
     pub fn splices(
         &self,
         statement: &Statement<'_>,
@@ -132,7 +132,7 @@ impl Target {
     }
 }
 
-/// Puts the table's place into the text. If that is a union, returns the conditions that only its branches evaluate.
+/// Replaces a table by one shard's table or a union. For a union, returns the conditions left to its branches.
 fn put(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,
@@ -164,7 +164,7 @@ fn put(
     Ok(Some(branches.needed.left_to_shards))
 }
 
-/// The tables that the shards would join by themselves.
+/// The tables whose joins would be pushed down to the shards.
 pub fn pushed_down(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -173,7 +173,7 @@ pub fn pushed_down(
     Ok(statement.without_fetches(|| push_down(statement, all, set, &mut Splices::default())))
 }
 
-/// FOR UPDATE OF cannot name a union: there the rows are locked where they are read.
+/// Rewrites locking clauses: FOR UPDATE OF cannot name a union, whose branches lock the rows instead.
 fn put_locks(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],

@@ -13,20 +13,20 @@ use crate::sharding::catalog::column::{Column, ColumnKind};
 use crate::sharding::context::Statement;
 use crate::sharding::plan::shipment::{NO_ROWS, form, is_date};
 
-/// Ends the query of a fetch, which the session's `sql_select_limit` must not cut short.
+/// Appended to the query of a fetch, so that the session's `sql_select_limit` does not truncate it.
 pub const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
-/// Longer values travel as LONGTEXT.
+/// Longer values are transferred as LONGTEXT.
 const VARCHAR_MAX: usize = 16_000;
 
-/// The longest character has so many bytes.
+/// The maximum number of bytes in one character.
 const CHARACTER_LENGTH_MAX: usize = 4;
 
-/// The select list that reads a row.
+/// The select list that reads a row in its transfer form.
 pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
     let is_query = statement.kind() == NodeKind::Query;
     let list = columns.iter().map(|column| {
         let form = match form(column) {
-            // A query shows the local time, which is the same in both hours that have it.
+            // A query returns local time, so the hour that repeats when daylight saving ends need not be told apart.
             Form::Timestamp if is_query => &Form::DateTime,
             form => form,
         };
@@ -35,7 +35,7 @@ pub fn select_list(statement: &Statement<'_>, columns: &[&Column]) -> Vec<u8> {
     list.collect::<Vec<_>>().join(", ").into_bytes()
 }
 
-/// A SELECT of the rows of a fetch, or of none.
+/// A SELECT over the rows of a fetch; without `fetch`, it returns no rows.
 pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     let (mut list, mut types, mut zeros) = (Vec::new(), Vec::new(), Vec::new());
     let mut fixed = Vec::new();
@@ -45,9 +45,9 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
         let value = match (column.kind, &column.form) {
             (ColumnKind::Json, _) => format!("JSON_EXTRACT(c{at}, _ascii'$[0]')"),
             (ColumnKind::Vector, _) => format!("STRING_TO_VECTOR(c{at})"),
-            // It sets the SRID that the value has, and so gives the bytes the type of a geometry.
+            // Setting the SRID that the value already has casts the bytes to a geometry.
             (ColumnKind::Geometry, _) => format!("ST_SRID(UNHEX(c{at}), ST_SRID(UNHEX(c{at})))"),
-            // No function gives a BINARY. A second table does, but it would make base64 of a BLOB.
+            // No function returns a BINARY. A second JSON_TABLE does, but it would turn a BLOB into base64.
             (ColumnKind::FixedBinary(_), _) => {
                 fixed.push(format!(
                     ", JSON_TABLE(JSON_ARRAY(UNHEX(sent.c{at})), _ascii'$' COLUMNS (b{at} {} PATH _ascii'$[0]' ERROR ON ERROR)) AS bytes{at}",
@@ -55,7 +55,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
                 ));
                 format!("b{at}")
             }
-            // The value takes the place of a column's one character, and so has a column's rank when collations meet.
+            // INSERT() into a one-character column gives the value the collation coercibility of a column.
             (_, Form::Bytes) => {
                 types.push(format!("k{at} varbinary(1) EXISTS PATH _ascii'$'"));
                 format!("INSERT(k{at}, 1, 1, UNHEX(c{at}))")
@@ -67,7 +67,8 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
                 ));
                 format!("INSERT(k{at}, 1, 1, CONVERT(UNHEX(c{at}) USING {charset}))")
             }
-            // A strict session takes 0000-00-00 from no text, but from an EXISTS that is false. That warns, so only rows that need it get one.
+            // Strict mode rejects 0000-00-00 as text, but not from a false EXISTS column. That raises a warning, so it
+            // is used only for rows with a zero date.
             _ if is_date(column) => {
                 let place = zeros.len();
                 zeros.push(format!(
@@ -102,7 +103,7 @@ pub fn arrived(columns: &[&Column], fetch: Option<usize>) -> Text {
     text
 }
 
-/// The type in which a value arrives, without what servers warn of: widths of integers, UNSIGNED with other numbers.
+/// The JSON_TABLE type for a column, without what MySQL warns about: integer widths, UNSIGNED on other numbers.
 fn type_of(column: &Column) -> String {
     let before = |ends: &[char]| column.definition.split(ends).next().unwrap_or_default();
     let text = |length: Option<usize>| match length {
@@ -110,7 +111,7 @@ fn type_of(column: &Column) -> String {
         _ => "longtext".to_owned(),
     };
     let characters = match column.kind {
-        // Members that the information schema shows as `?` have one character, too.
+        // The definition's length bounds every member, even one that `information_schema` shows as `?`.
         ColumnKind::Named => Some(column.definition.len()),
         ColumnKind::Vector => None,
         _ => column.size(0),
@@ -119,7 +120,7 @@ fn type_of(column: &Column) -> String {
     match (column.kind, &column.form) {
         (ColumnKind::Integer { min: 0, .. }, _) => format!("{} unsigned", before(&['(', ' '])),
         (ColumnKind::Integer { .. }, _) => before(&['(', ' ']).to_owned(),
-        // JSON_TABLE spoils the bits that fill no whole byte.
+        // JSON_TABLE corrupts bits that do not fill a whole byte, so the width is rounded up.
         (ColumnKind::Bit, _) => format!("bit({})", characters.unwrap_or(1).next_multiple_of(8)),
         (_, Form::Bytes) => digits(2),
         (_, Form::TextFor(_)) => digits(2 * CHARACTER_LENGTH_MAX),

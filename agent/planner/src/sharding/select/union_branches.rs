@@ -17,7 +17,7 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::table::RoutedTable;
 use crate::sharding::table::identity::alias;
 
-/// The rows of one table, as they are read in each shard.
+/// Builds the UNION ALL branches that read one table in each of its shards.
 pub struct UnionBranches<'s, 'a> {
     statement: &'s Statement<'a>,
     table: &'s RoutedTable<'a>,
@@ -47,7 +47,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
         branches.collect::<Vec<_>>().join(&b" UNION ALL "[..])
     }
 
-    /// The derived table for a server, with holes for the rows of others.
+    /// The derived table for replica set `set`, with placeholders for the rows fetched from other sets.
     pub fn derived(&self, set: usize) -> Text {
         let columns = &self.needed.columns;
         let names: Vec<_> = columns
@@ -70,7 +70,7 @@ impl<'s, 'a> UnionBranches<'s, 'a> {
         text
     }
 
-    /// Asks another server for its rows; returns the number of the fetch.
+    /// Adds a fetch of the rows on another replica set, and returns its index.
     fn fetch(&self, set: usize, there: &[usize]) -> usize {
         let row = select_list(self.statement, &self.needed.columns);
         let sql = [&self.branches(&row, there, false)[..], ALL_ROWS].concat();
@@ -92,7 +92,7 @@ pub fn limits_rows(statement: &Statement<'_>, table: &RoutedTable<'_>) -> bool {
     .is_some()
 }
 
-/// ORDER BY and LIMIT for each shard, where the first rows of the statement are among the first of its table.
+/// The ORDER BY and LIMIT for each shard, if the statement's first rows must be among this table's first rows.
 fn first_rows(
     statement: &Statement<'_>,
     table: &RoutedTable<'_>,

@@ -12,12 +12,12 @@ use crate::sharding::context::Statement;
 use crate::sharding::plan::DERIVED_END;
 use crate::sharding::sql::select_item::value_of;
 
-/// A derived table of a union, with the types of these columns. It lacks its alias.
+/// Wraps a union in a derived table that restores these columns' types. The caller appends the alias.
 pub fn derived(statement: &Statement<'_>, union: &Text, columns: &[&Column]) -> Text {
     derived_with_names(statement, union, columns, "")
 }
 
-/// The same for a union whose columns have other names. `names` is the column list that renames them: ` (a, b)`.
+/// Like `derived`, for a union whose columns have other names. `names` is the list that renames them: ` (a, b)`.
 pub fn derived_with_names(
     statement: &Statement<'_>,
     union: &Text,
@@ -44,8 +44,8 @@ pub fn derived_with_names(
     };
     let mut text = Text::from(format!("(SELECT {} FROM ", list.join(", ")));
     text.append(&inner);
-    // A member that was added a moment ago would silently become ''. UUID_TO_BIN fails and shows its text; it gets a column, so that it is
-    // not computed in advance.
+    // A newly added ENUM or SET member would silently become ''. UUID_TO_BIN raises an error that shows `message`; its
+    // argument includes a column so that MySQL does not evaluate it in advance.
     let message =
         "a value does not fit the type that the router knows; after ALTER TABLE, try again in 5 s";
     let (all, types, checks) = (values.join(", "), types.join(", "), checks.join(" AND "));
@@ -58,11 +58,11 @@ pub fn derived_with_names(
     text
 }
 
-/// The type of a column, if a union has another one and that matters.
+/// The column's type, if a UNION would change it in a way that matters.
 fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
     let definition = &column.definition;
     if column.kind == ColumnKind::Named {
-        // The information schema shows a `?` for characters of four bytes.
+        // `information_schema` shows four-byte characters as `?`.
         let may_be_damaged = definition.contains(['?', char::REPLACEMENT_CHARACTER]);
         let stays_text = may_be_damaged && usage(statement, &column.name) == Usage::Listed;
         return (!stays_text).then(|| collated(definition, column));
@@ -73,7 +73,7 @@ fn lost_type(statement: &Statement<'_>, column: &Column) -> Option<String> {
     }
 }
 
-/// A type with the column's collation.
+/// Appends the column's COLLATE clause to a type.
 pub fn collated(kind: &str, column: &Column) -> String {
     match &column.collation[..] {
         "" => kind.to_owned(),
@@ -81,16 +81,16 @@ pub fn collated(kind: &str, column: &Column) -> String {
     }
 }
 
-/// What a statement may do with a column, at most.
+/// The most demanding way in which a statement may use a column.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Usage {
-    /// The client gets it as it is.
+    /// The column is only returned to the client, unchanged.
     Listed,
     Sorted,
     Computed,
 }
 
-/// Of all columns with this name.
+/// How the statement uses the columns with this name, in any table.
 pub fn usage(statement: &Statement<'_>, name: &str) -> Usage {
     let Statement { tree, names, .. } = statement;
     let is_it = |node: NodeId| {

@@ -10,7 +10,7 @@ use vt_vschema::vindex::{Destination, KeyspaceId, Value, Vindex};
 use crate::rows::Rows;
 use crate::sharding::refusal::Refusal;
 
-/// In the words of Vitess.
+/// The same error message as in Vitess.
 const FORM: &str =
     "WHERE clause for vindex function must be of the form id = <val> or id in(<val>,...)";
 
@@ -33,7 +33,7 @@ const FIELDS: [(&str, Field); 6] = [
     ("shard", Field::Shard),
 ];
 
-/// The ids of a shard; an empty end is no bound.
+/// The keyspace id range of a shard. An empty bound means unbounded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardRange<'a> {
     pub start: &'a [u8],
@@ -46,10 +46,10 @@ impl ShardRange<'_> {
     }
 }
 
-/// A query of a vindex. Whoever calls this knows that no table has that name.
+/// A SELECT from a vindex. The caller must have checked that no table has that name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VindexQuery {
-    /// With the names that the answer gives them.
+    /// The selected fields, each with its column name in the result.
     fields: Vec<(String, Field)>,
     values: Vec<Argument>,
 }
@@ -75,7 +75,7 @@ impl VindexQuery {
             .ok_or_else(|| Refusal::Construct(FORM.to_owned()))
     }
 
-    /// Answers with the ranges of all shards. A vindex that is a table has no answer here.
+    /// Computes the result rows, given the ranges of all shards. Fails for a lookup vindex.
     pub fn rows(&self, vindex: &Vindex, shards: &[ShardRange<'_>]) -> Result<Rows, Refusal> {
         let Some(function) = vindex.function() else {
             let what = "a lookup vindex in FROM; query its lookup table instead";

@@ -19,7 +19,7 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
-/// For a statement that reads a union of shards.
+/// Applies all workarounds to a statement that reads a union of shards.
 pub fn put_workarounds(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -33,8 +33,8 @@ pub fn put_workarounds(
     check_rollups(statement)
 }
 
-/// MySQL applies ORDER BY and LIMIT to a derived table before it joins a LATERAL table or JSON_TABLE to it, and so loses rows. It sorts by
-/// RAND() only after the join.
+/// MySQL applies ORDER BY and LIMIT to a derived table before it joins a LATERAL table or JSON_TABLE to it, and so
+/// loses rows. With RAND() as a sort key, it sorts only after the join.
 fn sort_after_lateral_joins(statement: &Statement<'_>, splices: &mut Splices) {
     let Statement { tree, names, .. } = statement;
     for block in &names.blocks {
@@ -58,8 +58,8 @@ fn sort_after_lateral_joins(statement: &Statement<'_>, splices: &mut Splices) {
     }
 }
 
-/// MySQL 8.0.26 may answer IN or NOT IN from an automatic index alone, and forget the subquery's WHERE and its further columns. An
-/// expression has no index.
+/// MySQL 8.0.26 may answer IN or NOT IN from an automatic index alone, ignoring the subquery's WHERE and other columns.
+/// Wrapping the column in an expression prevents that index.
 fn avoid_subquery_lookups(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -77,7 +77,7 @@ fn avoid_subquery_lookups(
             .flat_map(|it| tree.children(*it))
             .map(|it| value_of(tree, it))
         {
-            // Any release looks a string up in such an index of a BIT column by its bytes, and not as a number.
+            // In every version, an automatic index on a BIT column matches a string by its bytes, not as a number.
             if !is_semi_join
                 && (ColumnResolver { statement, all })
                     .stored(value)
@@ -97,7 +97,7 @@ fn avoid_subquery_lookups(
             .map(|it| value_of(tree, it))
         {
             let stored = (ColumnResolver { statement, all }).stored(value);
-            // COALESCE would make a text of an ENUM, and a number of a BIT.
+            // COALESCE would convert an ENUM to a string, and a BIT to a number.
             if stored.is_some_and(|it| !matches!(it.1.kind, ColumnKind::Named | ColumnKind::Bit)) {
                 splices.insert(tree.span(value).start, "COALESCE(");
                 splices.insert(tree.span(value).end, ")");
@@ -132,7 +132,7 @@ fn filters_union(statement: &Statement<'_>, subquery: NodeId) -> bool {
     })
 }
 
-/// Where the column of `> ALL (..)` may be NULL, as those of a union may, MySQL takes the upper half of BIGINT UNSIGNED for negative.
+/// Casts BIGINT UNSIGNED in `> ALL (..)`: if nullable, as in a union, MySQL reads its upper half as negative.
 fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -148,7 +148,7 @@ fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mu
         let Some((table, column)) = (ColumnResolver { statement, all }).stored(value) else {
             continue;
         };
-        // One server does the same with a column that may be NULL anyway.
+        // An unsharded server has the same bug if the column is nullable, so that case is left alone.
         let is_nullable =
             column.default.as_deref() == Some("NULL") || statement.names.table(table).null_supplied;
         let is_wide =
@@ -160,7 +160,7 @@ fn put_decimals(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mu
     }
 }
 
-/// In WHERE, `day IS NULL` finds 0000-00-00 if the column is NOT NULL. That of a union never is.
+/// In WHERE, `day IS NULL` matches 0000-00-00 only if the column is NOT NULL, which a union's column never is.
 fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &mut Splices) {
     let tree = statement.tree;
     let nodes = tree.descendants(tree.root());
@@ -194,7 +194,7 @@ fn put_zero_dates(statement: &Statement<'_>, all: &[RoutedTable<'_>], splices: &
     }
 }
 
-/// The sums of a constant key get NULL or the constant, and times in a union their date or none, by the server's plan.
+/// Refuses ROLLUP with a constant key or in a UNION: the key in totals and the date of times vary with MySQL's plan.
 fn check_rollups(statement: &Statement<'_>) -> Result<(), Refusal> {
     let tree = statement.tree;
     for block in &statement.names.blocks {

@@ -17,7 +17,7 @@ pub fn has_subquery(tree: &Tree, node: NodeId) -> bool {
     nodes.any(|it| tree.kind(it) == NodeKind::Subquery)
 }
 
-/// The column that an expression is.
+/// The table column that an expression refers to, if it is a plain column reference.
 pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> {
     let node = statement.tree.bare(node);
     let Owner::Table(table) = statement.names.column(node)?.owner else {
@@ -27,7 +27,7 @@ pub fn column_of(statement: &Statement<'_>, node: NodeId) -> Option<ColumnName> 
     Some(ColumnName { table, name })
 }
 
-/// The block of a subquery that is one SELECT.
+/// The query block of a subquery that consists of a single SELECT.
 pub fn only_block<'a>(statement: &Statement<'a>, subquery: NodeId) -> Option<&'a Block> {
     let tree = statement.tree;
     let select = tree.child(tree.children(subquery).next()?, |it| {
@@ -57,7 +57,7 @@ pub fn aggregates_rows(statement: &Statement<'_>, block: &Block) -> bool {
     })
 }
 
-/// The expression that an item of ORDER BY or GROUP BY stands for, which may be an alias or a position. None: that is not certain.
+/// The expression behind an ORDER BY or GROUP BY item, which may be an alias or position. `None` if uncertain.
 pub fn resolved(statement: &Statement<'_>, block: &Block, item: NodeId) -> Option<NodeId> {
     let Statement { tree, names, .. } = statement;
     let item = tree.bare(item);
@@ -92,8 +92,8 @@ pub fn add_condition(tree: &Tree, select: NodeId, condition: &[u8], splices: &mu
     }
 }
 
-/// The statement with the code of its `/*! ... */` comments in the open, because a clause that is cut out of the text might hold only
-/// one end of them. None: it has none.
+/// Removes the markers of `/*! ... */` comments and keeps their code, because an extracted clause might contain only
+/// one of the two markers. `None` if there are no such comments.
 pub fn without_version_marks(statement: &Statement<'_>) -> Option<Vec<u8>> {
     if !statement.sql.windows(3).any(|it| it == b"/*!") {
         return None;

@@ -13,20 +13,20 @@ use vt_vschema::vindex::Value;
 use crate::sharding::catalog::column::ColumnKind;
 use crate::sharding::context::Statement;
 
-/// What a literal is in a column.
+/// The value of a literal, converted to a column's type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Key<'a> {
     Null,
     Integer(i128),
     Text(Cow<'a, [u8]>),
-    /// No row has it.
+    /// No row can have this value.
     Nowhere,
-    /// Rows with several values may be meant, or it is not known which.
+    /// The literal may match several stored values, or its value is unknown.
     Anywhere,
 }
 
 impl Key<'_> {
-    /// As vindexes take it. None: they cannot say where.
+    /// The value as input for a vindex. `None` if a vindex cannot route by it.
     pub fn value(&self) -> Option<Value<'_>> {
         match self {
             Key::Null => Some(Value::Null),
@@ -40,7 +40,7 @@ impl Key<'_> {
     }
 }
 
-/// The literals of a parsed text.
+/// Reads the literals of a parsed statement.
 #[derive(Clone, Copy)]
 pub struct Literals<'a> {
     sql: &'a [u8],
@@ -59,7 +59,7 @@ impl<'a> Statement<'a> {
 }
 
 impl<'a> Literals<'a> {
-    /// Reads a literal, perhaps with a sign, as the column would find it.
+    /// Converts a literal, which may have a sign, to the value that it matches in a column of this kind.
     pub fn read(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
         let Literals { sql, options, tree } = self;
         let node = tree.bare(node);
@@ -95,7 +95,7 @@ impl<'a> Literals<'a> {
         }
     }
 
-    /// Sums, differences and products of integers, as far as a server computes them without an error.
+    /// Evaluates integer `+`, `-` and `*`. `None` where MySQL might report an error, such as an overflow.
     fn computed(self, node: NodeId) -> Option<i64> {
         let node = self.tree.bare(node);
         let apply = match self.tree.kind(node) {
@@ -113,7 +113,7 @@ impl<'a> Literals<'a> {
         parts.try_fold(first, |so_far, it| apply(so_far, it?))
     }
 
-    /// Reads it as the column would store it. A number finds many texts, and becomes one.
+    /// Converts a literal as the column would store it. A number matches many strings, but is stored as one.
     pub fn stored(self, node: NodeId, kind: ColumnKind) -> Key<'a> {
         let text = self.tree.span(self.tree.bare(node)).of(self.sql);
         let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])
@@ -132,10 +132,10 @@ impl<'a> Literals<'a> {
     }
 }
 
-/// A number with so many digits or more might be written in another way.
+/// MySQL might store a number with this many digits or more as a different string.
 const DIGITS_MAX: usize = 19;
 
-/// The same of a text that is nothing but a literal.
+/// Like `Literals::stored`, for SQL text that consists of one literal.
 pub fn stored_literal(literal: &[u8], options: &LexOptions, kind: ColumnKind) -> Key<'static> {
     let sql = [b"SELECT ", literal].concat();
     let Ok(tree) = parse(&sql, options, Modes::default()) else {
@@ -177,9 +177,9 @@ fn number<'a>(
         },
         Literal::True => Number::Whole(1),
         Literal::False => Number::Whole(0),
-        // Blanks around it do not matter, anything else behind it would be cut off.
+        // Whitespace around the number is ignored; MySQL would truncate any other trailing text.
         Literal::Text | Literal::JoinedText => match bytes(literal, text, options) {
-            // A server reads no digit of it.
+            // MySQL converts a string that starts with a letter to 0.
             Some((value, _))
                 if literal == Literal::Text
                     && value.first().is_some_and(u8::is_ascii_alphabetic) =>
@@ -213,7 +213,7 @@ fn characters<'a>(
     if let ColumnKind::Binary | ColumnKind::FixedBinary(_) = kind {
         return Key::Text(value);
     }
-    // Columns have characters of their own; only these are the same bytes in every set of them that is sharded by.
+    // Only ASCII and valid UTF-8 have the same bytes in every character set that a sharding column may use.
     let is_plain = value.is_ascii() || (is_utf8 && std::str::from_utf8(&value).is_ok());
     match (is_plain, kind) {
         (false, _) => Key::Anywhere,
@@ -225,7 +225,7 @@ fn characters<'a>(
     }
 }
 
-/// What a text is made of, and whether that is UTF-8.
+/// The bytes of a string literal, and whether they are UTF-8.
 fn bytes<'a>(
     literal: Literal,
     text: &'a [u8],
@@ -244,7 +244,7 @@ fn bytes<'a>(
     }
 }
 
-/// `'a' 'b'`, and what drivers write: `_binary'a'`, `_utf8mb4 x'61'`.
+/// Decodes adjacent strings (`'a' 'b'`) and those with an introducer (`_binary'a'`, `_utf8mb4 x'61'`).
 fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
     let mut value = Vec::new();
     let mut is_utf8 = options.charset == ClientCharset::AsciiSafe;
@@ -277,7 +277,7 @@ enum Number {
     None,
 }
 
-/// The exact value of a decimal with an exponent that matters to nobody who shards by it.
+/// Parses a decimal number exactly. Exponents are not supported, since sharding keys do not need them.
 fn exact(text: &[u8]) -> Number {
     let (negative, text) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -305,7 +305,7 @@ fn exact(text: &[u8]) -> Number {
     }
 }
 
-/// Whether a value is the same however often it is read. A sign may stand before a number.
+/// Whether the node is a literal, possibly with a sign, and so has the same value on every evaluation.
 pub fn is_literal(statement: &Statement<'_>, node: NodeId) -> bool {
     let tree = statement.tree;
     let node = tree.bare(node);

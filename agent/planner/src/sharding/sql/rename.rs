@@ -11,7 +11,7 @@ use vt_sql::{
 
 use super::select_item::keep_names;
 
-/// A stored table of a statement, and the one that is meant by it.
+/// A table that a statement names, and the keyspace and table to use instead.
 pub struct Rename {
     pub id: TableId,
     pub keyspace: String,
@@ -39,7 +39,7 @@ pub fn renamed(sql: &[u8], tree: &Tree, names: &Names, renames: &[Rename]) -> Ve
         let gets_alias =
             table.alias.is_none() && !takes_no_alias && *called != *rename.table.as_bytes();
         if gets_alias {
-            // Only the DELETE of one table has its alias before the partitions.
+            // Only a single-table DELETE has its alias before the PARTITION clause.
             let is_first = table.changes
                 && targets.is_none()
                 && matches!(tree.kind(root), NodeKind::Delete { .. });
@@ -73,7 +73,7 @@ pub fn renamed(sql: &[u8], tree: &Tree, names: &Names, renames: &[Rename]) -> Ve
     splices.apply(sql).bytes
 }
 
-/// Where columns, stars and the targets of DELETE may name the table in a way that will not find it any more.
+/// The table qualifiers in columns, `*` and DELETE targets that may no longer resolve after the rename.
 fn paths(tree: &Tree, names: &Names, id: TableId, takes_no_alias: bool) -> Vec<Vec<Span>> {
     let table = names.table(id);
     let targets = tree.child(tree.root(), |it| it == NodeKind::Targets);

@@ -5,9 +5,9 @@ use vt_sql::{
     syntax::{NodeId, NodeKind, Tree},
 };
 
-/// A column without a name of its own is called as its text. Where that has changed, it gets the old one.
+/// MySQL names an unaliased column after its SQL text. If a rewrite changes that, adds the old text as an alias.
 pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {
-    /// Characters of it that the server keeps.
+    /// MySQL truncates a generated column name to this many characters.
     const LENGTH_MAX: usize = 255;
     let lists = tree.descendants(tree.root());
     let lists = lists.filter(|it| tree.kind(*it) == NodeKind::SelectList);
@@ -32,7 +32,7 @@ pub fn keep_names(tree: &Tree, sql: &[u8], splices: &mut Splices) {
     }
 }
 
-/// The expression of an item of a list.
+/// The expression of a select list item, without its alias.
 pub fn value_of(tree: &Tree, item: NodeId) -> NodeId {
     let value = match tree.kind(item) {
         NodeKind::Aliased => tree.children(item).next().unwrap_or(item),

@@ -15,7 +15,7 @@ use crate::sharding::refusal::{Refusal, construct};
 use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table;
 
-/// The columns of the primary key, and those that decide where the row lies.
+/// The primary key columns, plus the sharding columns.
 pub fn columns(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Result<Vec<String>, Refusal> {
     let Some(primary) = table::keys(statement, used)?.primary() else {
         return construct(format!(
@@ -37,7 +37,7 @@ pub fn alias(statement: &Statement<'_>, used: &RoutedTable<'_>) -> Vec<u8> {
     }
 }
 
-/// Where a row with these values belongs.
+/// The keyspace id of a row with these column values.
 pub fn id<'v>(
     statement: &Statement<'_>,
     used: &RoutedTable<'_>,
@@ -66,7 +66,7 @@ pub fn id<'v>(
     id_of(primary, &found)
 }
 
-/// A condition that holds for rows with these values alone. `deciding` are the columns that say where a row lies.
+/// A condition that matches only the rows with these values. `deciding` lists the sharding columns.
 pub fn condition(columns: &[String], deciding: &[String], rows: &[&[Vec<u8>]]) -> Vec<u8> {
     let names: Vec<_> = columns.iter().map(|it| quoted(it.as_bytes())).collect();
     if let [row] = rows {
@@ -97,7 +97,7 @@ pub fn condition(columns: &[String], deciding: &[String], rows: &[&[Vec<u8>]]) -
     parts.join(&b" AND "[..])
 }
 
-/// The id of a row with these keys.
+/// The keyspace id of a row with these vindex column values.
 pub fn id_of(vindex: &TableVindex, keys: &[Key<'_>]) -> Result<KeyspaceId, Refusal> {
     let names = || vindex.columns.join(", ");
     let values: Option<Vec<_>> = keys.iter().map(Key::value).collect();

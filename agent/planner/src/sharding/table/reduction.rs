@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vt_sql::{splice::Splices, syntax::NodeId};
 
-/// Each condition is SQL for one shard, and names the table by its alias.
+/// The conditions added to one table. Each is SQL for one shard, and refers to the table by its alias.
 #[derive(Debug, Clone, Default)]
 pub struct Reduction {
     /// Conditions on the table's own columns, mostly lists of join keys.
@@ -13,13 +13,13 @@ pub struct Reduction {
     joined: BTreeMap<usize, Vec<Vec<u8>>>,
     /// The client's conditions with subqueries that the shards evaluate. The answering server does not evaluate them again.
     pub subqueries: Vec<NodeId>,
-    /// Those conditions as each shard gets them.
+    /// The SQL of `subqueries`, rewritten for each shard.
     pub subquery_texts: BTreeMap<usize, Vec<Vec<u8>>>,
-    /// What leaves each shard only its own values in the client's lists of sharding keys.
+    /// For each shard, the edits that remove other shards' values from the client's lists of sharding keys.
     pub lists: BTreeMap<usize, Splices>,
-    /// Some shard looks up many values of one list.
+    /// Whether any shard gets a long list of values to look up.
     pub has_long_list: bool,
-    /// The answer is right only with these conditions. Otherwise they just save work.
+    /// Whether the result is correct only with these conditions. Otherwise they are just an optimization.
     pub is_required: bool,
 }
 
@@ -44,7 +44,7 @@ impl Reduction {
             .flatten()
     }
 
-    /// For when the rows that they let through are known by their primary keys.
+    /// Drops the planner's own conditions. Used once the rows that satisfy them are known by primary key.
     pub fn keep_only_clients_conditions(&mut self) {
         self.own.clear();
         self.joined.clear();

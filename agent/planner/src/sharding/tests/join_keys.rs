@@ -64,6 +64,6 @@ fn describe(case: &str) -> String {
 }
 
 #[test]
-fn keys_go_from_small_tables_to_large_ones() {
+fn join_keys_are_passed_from_small_tables_to_large_ones() {
     check_cases("sharding-join-keys.case", describe);
 }

@@ -16,7 +16,7 @@ pub struct Shop {
 }
 
 impl Shop {
-    /// Four shards, the last of them on another replica set.
+    /// A keyspace of four shards, the last of them on a second replica set.
     pub fn new(vschema: &str, schemas: [&str; 4], tables: &[&str]) -> Self {
         let shard = |schema: &str, set| Shard {
             schema: schema.to_owned(),
@@ -35,7 +35,7 @@ impl Shop {
     }
 }
 
-/// A name and its columns, those of the primary key up to `;`. One without a type is a BIGINT; `!` means UNSIGNED NOT NULL.
+/// Parses a table name and columns (primary key before `;`). Types default to BIGINT; `!` is UNSIGNED NOT NULL.
 fn table(text: &str) -> (String, Vec<Column>, Keys) {
     let (name, columns) = text.split_once(' ').unwrap();
     let (key, rest) = columns.split_once(';').unwrap();
@@ -131,7 +131,7 @@ fn owners(from: &[u8], to: &[u8]) -> Vec<usize> {
     (0..4).filter(|index| is_met(bounds[*index])).collect()
 }
 
-/// Compares a file of `testdata` with what its cases give. `VT_REWRITE_CASES=1` writes it anew.
+/// Runs the cases of a file in `testdata` and compares their output. `VT_REWRITE_CASES=1` rewrites the file.
 #[expect(clippy::disallowed_methods, reason = "cases lie in a file")]
 pub fn check_cases(name: &str, describe: impl Fn(&str) -> String) {
     let path = format!("testdata/{name}");

@@ -195,7 +195,7 @@ fn show(plan: &Plan) -> String {
 }
 
 #[test]
-fn writes_ask_for_what_they_need() {
+fn writes_produce_the_expected_planner_questions_and_steps() {
     check_cases("sharding-writes.case", |input| {
         let (answers, sql): (Vec<_>, Vec<_>) = input.lines().partition(|it| it.starts_with('='));
         describe(&sql.join("\n"), &answers)

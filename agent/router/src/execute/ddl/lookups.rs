@@ -11,7 +11,7 @@ use crate::backend::Failure;
 use crate::backend::own_account::if_table_exists;
 
 impl DdlRun<'_, '_> {
-    /// Deletes the rows of the lookups that an emptied table owns, unless somebody has inserted into it meanwhile.
+    /// Empties the lookup tables that an emptied table owns, unless rows have been inserted into it meanwhile.
     pub(super) async fn clear_lookups(
         &mut self,
 
@@ -61,7 +61,7 @@ impl DdlRun<'_, '_> {
         Ok(total)
     }
 
-    /// Alters the lookup tables that a router has made, and warns of others.
+    /// Alters the column types of lookup tables that a router created, and warns about the others.
     pub(super) async fn retype_lookups(&mut self, table: &[u8]) -> Result<Changes, Failure> {
         let mut total = Changes::default();
         for (sql, is_own) in self.inspector()?.lookup_changes(table).await? {

@@ -22,7 +22,7 @@ use crate::error::RouterError;
 use crate::execute::sequences::{Sequences, counter_of};
 use crate::execute::{DUPLICATE_ENTRY, Executor, ServerStatement};
 
-/// Errors of the planner for a query that is too large, or that it cannot run.
+/// The planner's error codes for a query that is too large, or that it cannot run.
 const UNCHECKABLE: [u16; 2] = [1104, 1235];
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct TableDdl {
 struct Source {
     verb: &'static str,
     query: Vec<u8>,
-    /// As the first shard runs it, without rows.
+    /// The query as the first shard runs it, returning no rows.
     empty: Vec<u8>,
 }
 
@@ -72,15 +72,15 @@ pub(super) fn inner_step(sql: Vec<u8>) -> WriteStep {
 }
 
 impl<'a> DdlRun<'_, 'a> {
-    /// Returns a shard's answer, and the changes that replace it if the statement has succeeded.
+    /// Runs table DDL. Returns a shard's response and, on success, the counts and warnings to send instead.
     pub(super) async fn change_tables(
         &mut self,
         tables: &TableDdl,
     ) -> Result<(Vec<u8>, Option<Changes>), Failure> {
         let (ddl, changes, keyspace) = (self.ddl, &tables.changes, self.ddl.keyspace.as_str());
         let (mut all, mut renaming) = (Vec::new(), Renaming::default());
-        // The first shard tells the planner a table's columns. It gets new ones last and loses old ones first, so a failure in between
-        // leaves a table that all shards can answer for.
+        // The planner reads a table's columns from the first shard. So that shard adds columns last and drops them
+        // first, and after a partial failure all shards have the columns that the planner sees.
         let mut order: Vec<usize> = (0..ddl.statements.len()).collect();
         if changes.verb == Verb::AlterTable
             && !changes.removes_columns()
@@ -109,7 +109,7 @@ impl<'a> DdlRun<'_, 'a> {
             answer,
             changes: done,
         } = match changes.verb {
-            // The rows get the default of a new column, which may be NOW().
+            // Use one timestamp for all shards, because the default of a new column may be NOW().
             Verb::AlterTable => Box::pin(self.executor.at_one_time(define)).await?,
             _ => Box::pin(define(self.executor)).await?,
         };
@@ -148,7 +148,7 @@ impl<'a> DdlRun<'_, 'a> {
         Sequences::new(self.executor)
     }
 
-    /// Whether the table of CREATE TABLE exists already, in the first shard and in the last. The server's note that says so can be turned off.
+    /// Whether CREATE TABLE's table already exists in the first and last shard. MySQL's note about it can be disabled.
     async fn has_created_table(&self, tables: &TableDdl) -> Result<[bool; 2], Failure> {
         let (Verb::CreateTable, [name]) = (tables.changes.verb, &tables.changes.tables[..]) else {
             return Ok([false; 2]);
@@ -157,7 +157,7 @@ impl<'a> DdlRun<'_, 'a> {
         if !tables.is_temporary {
             return Ok(stored);
         } else if stored[0] {
-            // A view of the stored table would read the temporary one.
+            // A view on the permanent table would read the temporary one.
             let what = "a temporary table with the name of a permanent table; choose another name";
             return Err(Refusal::Construct(what.to_owned()).into());
         }
@@ -203,7 +203,7 @@ impl<'a> DdlRun<'_, 'a> {
         let found = self.first_row(sql.as_bytes()).await;
         self.executor.close_snapshot().await;
         if self.executor.state.is_in_transaction() {
-            // Without autocommit the query has begun one, whose locks the DDL would wait for.
+            // Without autocommit, the query has begun a transaction whose locks would block the DDL.
             self.executor.commit_silently().await?;
         }
         match found {
@@ -252,7 +252,7 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(None)
     }
 
-    /// After the statement has run in all shards. `all` are its tables in the vschema, as they were before.
+    /// Does the follow-up work once all shards have run the DDL. `all` describes its vschema tables before the change.
     async fn follow_tables(
         &mut self,
         tables: &TableDdl,
@@ -321,7 +321,7 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(total)
     }
 
-    /// Stores the rows of CREATE TABLE .. SELECT.
+    /// Inserts the rows of CREATE TABLE .. SELECT.
     async fn fill_table(&mut self, tables: &TableDdl, source: &Source) -> Result<Changes, Failure> {
         let ddl = self.ddl;
         let name = tables.changes.tables.first().ok_or(Refusal::Confused)?;
@@ -347,7 +347,7 @@ impl<'a> DdlRun<'_, 'a> {
         Ok(changes)
     }
 
-    /// As on a server, CREATE TABLE .. SELECT leaves no table if it fails.
+    /// Drops the table after a failed CREATE TABLE .. SELECT, as MySQL does.
     async fn drop_created_table(&mut self, tables: &TableDdl) {
         for name in &tables.changes.tables {
             self.executor.state.stop_interrupts();
@@ -359,7 +359,7 @@ impl<'a> DdlRun<'_, 'a> {
             for (statement, shard) in self.ddl.statements.iter().zip(&tables.shards) {
                 let sql = [verb.as_bytes(), &qualified(&shard.schema, name)].concat();
                 let target = statement.target.clone();
-                // The client hears of the first error.
+                // Errors here are ignored: the client gets the original error.
                 let _ = self.executor.ask(&ServerStatement { target, sql }).await;
             }
             let known = &mut self.executor.state.pins.temporary_tables;

@@ -16,7 +16,7 @@ use crate::execute::ServerStatement;
 use crate::state::TemporaryTable;
 
 impl DdlPlanner<'_> {
-    /// Whether the statement concerns temporary tables, which only the first shard gets.
+    /// Whether the DDL concerns temporary tables, and so runs only in the first shard.
     pub(super) fn is_of_temporary_tables(
         &self,
         home: &Home<'_>,
@@ -55,7 +55,7 @@ impl DdlPlanner<'_> {
         Ok(true)
     }
 
-    /// Only the first shard could copy the definition of a temporary table.
+    /// Refuses CREATE TABLE from a temporary table, because only the first shard has that table.
     pub(super) fn check_sources(&self, definition: &Definition<'_>) -> Result<(), RouterError> {
         let known = &self.state.pins.temporary_tables;
         if known.is_empty() || definition.changes.verb != Verb::CreateTable {

@@ -17,7 +17,7 @@ use crate::catalog::sequences::lease;
 use crate::error::RouterError;
 
 pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
-/// What [`CounterRow::raise`] gets in place of the next id, which is at least 2 then.
+/// Returned to [`CounterRow::raise`] instead of the next id during a lease. A real next id is at least 2 there.
 const IS_LEASED: u64 = 1;
 
 /// The counter of one table.
@@ -43,7 +43,7 @@ impl Sequences<'_, '_> {
 }
 
 impl CounterRow<'_> {
-    /// Returns the first of so many numbers. `is_leased`: some are for statements that come later.
+    /// Reserves `count` ids and returns the first. `is_leased`: some are kept for later statements.
     pub async fn take(&self, count: u64, is_leased: bool) -> Result<u64, Failure> {
         let mut change = format!("next_id = LAST_INSERT_ID(next_id) + {count}");
         if is_leased {
@@ -53,7 +53,7 @@ impl CounterRow<'_> {
         self.update(&change).await
     }
 
-    /// Returns the next id, which is at least `next`. None: it is raised, but a router has lower numbers until its lease ends.
+    /// Raises the counter to at least `next`, and returns it. `None` if a router still has a lease on lower ids.
     pub async fn raise(&self, next: u64) -> Result<Option<u64>, Failure> {
         let raised = format!("GREATEST(next_id, {next})");
         let change = format!(
@@ -62,7 +62,7 @@ impl CounterRow<'_> {
         Ok(Some(self.update(&change).await?).filter(|it| *it != IS_LEASED))
     }
 
-    /// Raises the counter, if there is one, to those of the shards.
+    /// Raises the counter, if it exists, to the largest AUTO_INCREMENT counter of the shards.
     pub async fn follow_rows(&self, needs_all_sets: bool) -> Result<(), Failure> {
         let next = self.next_in_shards(needs_all_sets).await?;
         let rest = format!(
@@ -72,7 +72,7 @@ impl CounterRow<'_> {
         if_table_exists(self.run("UPDATE", &rest).await).map(drop)
     }
 
-    /// Returns whether there was one.
+    /// Deletes the counter, and returns whether it existed.
     pub async fn delete(&self) -> Result<bool, Failure> {
         let deleted = self
             .run("DELETE FROM", &format!("WHERE name = {}", self.name()))
@@ -111,7 +111,7 @@ impl CounterRow<'_> {
         Ok(next)
     }
 
-    /// Changes the row, which is made first if there is none. Returns what the change gave to LAST_INSERT_ID(), which must not be 0.
+    /// Updates the row, creating it if necessary. Returns the value that `change` gave LAST_INSERT_ID(), never 0.
     async fn update(&self, change: &str) -> Result<u64, Failure> {
         let rest = format!("SET {change} WHERE name = {}", self.name());
         loop {

@@ -21,7 +21,7 @@ pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const OUT_OF_RANGE: u16 = 1264;
 
 impl Sequences<'_, '_> {
-    /// The sequence with the keyspace in which its table is.
+    /// Fills in the keyspace that holds the sequence's table.
     pub(super) async fn resolve_sequence(
         &mut self,
         sequence: &Sequence,
@@ -59,7 +59,7 @@ impl Sequences<'_, '_> {
             match self.cache_of(route.name.as_str(), sequence).await {
                 Ok(_) if home.is_none() => home = Some(route.name.to_string()),
                 Err(Failure::Answer(error)) if error.code() == NO_SUCH_TABLE => {}
-                // A second one, or one that this user may not see, could give the same numbers.
+                // A second such table, or one that this user cannot see, could generate the same ids.
                 _ => return Err(unclear().into()),
             }
         }
@@ -69,7 +69,7 @@ impl Sequences<'_, '_> {
         Ok(home)
     }
 
-    /// Takes so many numbers from the table, and returns the first.
+    /// Reserves `wanted` ids from the sequence table, and returns the first.
     pub(super) async fn take_explicit(
         &mut self,
         sequence: &Sequence,
@@ -83,7 +83,7 @@ impl Sequences<'_, '_> {
         Ok(summary.last_insert_id)
     }
 
-    /// Returns whether it was lower. Rows with ids of their own may be loaded before the sequence exists.
+    /// Raises the sequence to `next`; returns whether it was lower. It need not exist yet while rows are being loaded.
     pub(super) async fn raise_explicit(
         &mut self,
         sequence: &Sequence,
@@ -92,13 +92,13 @@ impl Sequences<'_, '_> {
         let raised = format!(" SET next_id = {next} WHERE id = 0 AND next_id < {next}");
         match if_table_exists(self.apart(&update(sequence, &raised)).await) {
             Ok(done) => Ok(done.is_some_and(|it| it.0.affected_rows > 0)),
-            // The sequence can never give such an id.
+            // The id is out of the sequence's range, so it can never be generated.
             Err(Failure::Answer(error)) if error.code() == OUT_OF_RANGE => Ok(false),
             Err(failure) => Err(failure),
         }
     }
 
-    /// Moves the sequence above every number that a row has.
+    /// Raises a restored sequence above every id that is in use.
     pub(super) async fn raise_restored(&mut self, sequence: &Sequence) -> Result<(), Failure> {
         let keyspace = sequence.keyspace.as_str();
         let largest = self.largest_in_use(keyspace, &sequence.table).await?;
@@ -133,9 +133,9 @@ impl Sequences<'_, '_> {
         Ok(digits.parse().unwrap_or(1))
     }
 
-    /// Carries a statement out on a connection that has nothing to do with the session's transaction.
+    /// Runs a statement on a separate connection, outside the session's transaction.
     async fn apart(&mut self, sql: &[u8]) -> Result<(Summary, Vec<u8>), Failure> {
-        // The statement's own transaction must not draw this one in.
+        // Keep this statement out of the implicit transaction of the client's statement.
         let is_implicit = self.executor.transaction.set_implicit(false);
         let plan = Box::pin(self.executor.plan_inner(sql)).await;
         self.executor.transaction.set_implicit(is_implicit);
@@ -146,7 +146,7 @@ impl Sequences<'_, '_> {
         };
         let mut state = self.executor.state.fork();
         state.common.insert_id = LastInsertId::new(0);
-        // Whatever the session does with its own transactions, this one ends with the statement.
+        // Force autocommit, whatever the session's own setting is.
         let mut settings = Settings::clone(&state.common.settings);
         settings.remove(&b"autocommit"[..]);
         state.common.settings = Rc::new(settings);

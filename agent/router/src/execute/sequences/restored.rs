@@ -18,7 +18,7 @@ use crate::error::RouterError;
 use crate::state::State;
 
 const UNKNOWN_COLUMN: u16 = 1054;
-/// Rows of open transactions have numbers too, and a locking read could wait for the client's own transaction.
+/// READ UNCOMMITTED sees the ids of open transactions. A locking read could wait for the client's own transaction.
 const BEGINNING: [&[u8]; 2] = [
     b"SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
     b"START TRANSACTION READ ONLY",
@@ -64,7 +64,7 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
     all.into_values().collect()
 }
 
-/// It has no row for a view, whose definer could show any number there.
+/// The query for a column's largest value. It returns no row for a view, whose definer could show any number.
 fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
     let hex = |text: &str| -> String { text.bytes().map(|it| format!("{it:02x}")).collect() };
     let rest = format!(
@@ -84,7 +84,7 @@ fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
 }
 
 impl Sequences<'_, '_> {
-    /// The largest number that a row has in a column that the sequence fills; zero if there is none.
+    /// The largest id in any column that the sequence fills, or zero if there is none.
     pub(super) async fn largest_in_use(
         &self,
         keyspace: &str,
@@ -93,7 +93,7 @@ impl Sequences<'_, '_> {
         let all = queries(&self.worker.topology.load(), keyspace, sequence);
         let mut largest = 0;
         for of_set in all {
-            // Keyspaces that the user may not read can share the sequence.
+            // Use the keyspace's account, because keyspaces that the user may not read can share the sequence.
             let mut state = self.executor.own_account().session_in(&of_set.keyspace)?;
             let found = self.largest_at(&mut state, &of_set).await;
             settle::release(self.worker, &mut state);
@@ -110,7 +110,7 @@ impl Sequences<'_, '_> {
         let mut largest = 0;
         for text in &queries.texts {
             let answer = match run_at(self.worker, state, text, target()).await {
-                // A vschema may name what is not created yet.
+                // A vschema may name a table or column that does not exist yet.
                 Err(Failure::Answer(error))
                     if matches!(error.code(), NO_SUCH_TABLE | UNKNOWN_COLUMN) =>
                 {
@@ -128,7 +128,7 @@ impl Sequences<'_, '_> {
     }
 }
 
-/// Zero for what a sequence cannot give, such as a negative number.
+/// The integer part of a value. Zero for one that a sequence cannot generate, such as a negative number.
 fn whole_part(value: &[u8]) -> u64 {
     let text = String::from_utf8_lossy(value);
     let digits = text.split('.').next().unwrap_or_default();

@@ -13,9 +13,9 @@ use vt_wire::compression::{Algorithm, Compression, plain_length};
 use super::Socket;
 use crate::net::memory::Share;
 
-/// Read from the socket at once.
+/// The most bytes that one read takes from the socket.
 const READ_LENGTH: usize = 16 << 10;
-/// Taken from a writer at once: what is packed waits in memory until the peer takes it.
+/// The most bytes that one write accepts, since compressed data stays in memory until the peer reads it.
 const WRITE_LENGTH_MAX: usize = 256 << 10;
 
 /// A socket whose bytes travel in compressed frames.
@@ -23,15 +23,15 @@ const WRITE_LENGTH_MAX: usize = 256 << 10;
 pub struct Packed {
     socket: Socket,
     pub compression: Compression,
-    /// Received, up to a frame that is not whole.
+    /// Received bytes that are not decompressed yet. The last frame may be incomplete.
     wire: Vec<u8>,
-    /// Unpacked and not yet read; the first `read` bytes are.
+    /// Decompressed bytes, of which the first `read` have been consumed.
     plain: Vec<u8>,
     read: usize,
-    /// Packed and not yet sent; the first `sent` bytes are.
+    /// Compressed bytes, of which the first `sent` have been sent.
     out: Vec<u8>,
     sent: usize,
-    /// Of the budget of all clients, for what was received.
+    /// The share of the memory budget that received data is charged to.
     memory: Share,
 }
 
@@ -44,7 +44,7 @@ impl Packed {
         self.socket.tls()
     }
 
-    /// `received` came already.
+    /// `received` holds bytes that were already read from the socket.
     pub fn new(socket: Socket, algorithm: Algorithm, received: Vec<u8>, memory: Share) -> Self {
         Self {
             socket,
@@ -58,7 +58,7 @@ impl Packed {
         }
     }
 
-    /// Fails with [`io::ErrorKind::OutOfMemory`] where the budget has no room for a frame; nothing is lost by it.
+    /// Fails with [`io::ErrorKind::OutOfMemory`] if the budget has no room for a frame. No data is lost then.
     pub fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -93,7 +93,7 @@ impl Packed {
         Poll::Ready(Ok(()))
     }
 
-    /// Unpacks the next frame, if it is whole. It may be empty.
+    /// Decompresses the next frame, which may be empty. Returns false if it is incomplete.
     fn unpack(&mut self) -> io::Result<bool> {
         let Some(plain_length) = plain_length(&self.wire) else {
             return Ok(false);
@@ -102,13 +102,13 @@ impl Packed {
         let unpacked = self.compression.decode(&self.wire, &mut self.plain);
         let length = unpacked.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         if let Some(length) = length {
-            // The room that a long frame took goes with it.
+            // `split_off` also frees the capacity that a long frame needed.
             self.wire = self.wire.split_off(length);
         }
         Ok(length.is_some())
     }
 
-    /// Counts what lies here, and so many bytes more.
+    /// Charges the buffered bytes, plus `more`, to the memory budget.
     fn hold(&mut self, more: usize) -> io::Result<()> {
         match self.memory.hold(self.wire.len() + self.plain.len() + more) {
             true => Ok(()),
@@ -120,14 +120,14 @@ impl Packed {
         ready!(self.poll_send(cx))?;
         let taken = &buf[..buf.len().min(WRITE_LENGTH_MAX)];
         self.compression.encode_packets(taken, &mut self.out);
-        // What cannot go now goes with the next write or flush.
+        // Data that cannot be sent now goes with the next write or flush.
         if let Poll::Ready(Err(error)) = self.poll_send(cx) {
             return Poll::Ready(Err(error));
         }
         Poll::Ready(Ok(taken.len()))
     }
 
-    /// Sends all that is packed.
+    /// Sends all pending compressed bytes.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.out.len() {
             let rest = &self.out[self.sent..];
@@ -162,23 +162,23 @@ mod tests {
     use crate::net::memory::Budget;
     use crate::net::socket::Channel;
 
-    /// What a frame holds, and what it says to become, against a budget of 512 KiB.
+    /// Tests both a frame's received size and its declared uncompressed size against a budget of 512 KiB.
     #[tokio::test]
-    async fn frames_have_their_part_of_the_budget() {
+    async fn compressed_frames_are_charged_to_the_memory_budget() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let long = vec![0; 700 << 10];
         let half_a_frame = [&[0, 0, 0x10, 0, 0, 0, 0], &long[..]].concat();
         for (sent, expected) in [
             (half_a_frame, io::ErrorKind::OutOfMemory),
-            // One byte that is said to become a megabyte, and one of which a kilobyte is said.
+            // One-byte frames that declare an uncompressed size of 1 MiB and of 1 KiB.
             (vec![1, 0, 0, 0, 0, 0, 0x10, 7], io::ErrorKind::OutOfMemory),
             (vec![1, 0, 0, 0, 0, 4, 0, 7], io::ErrorKind::InvalidData),
         ] {
             let mut client = TcpStream::connect(address).await.unwrap();
             let (accepted, _) = listener.accept().await.unwrap();
             let writing = tokio::spawn(async move {
-                // It may be refused before it has sent all.
+                // The connection may be closed before the client has sent everything.
                 let _ = client.write_all(&sent).await;
                 client
             });

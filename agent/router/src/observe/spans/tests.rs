@@ -24,7 +24,7 @@ fn wire(payload: &[u8]) -> Vec<u8> {
     wire
 }
 
-/// What the server gets of a COM_QUERY whose span is `OWN`, and the client's trace in it.
+/// The client's trace context in a COM_QUERY, and the payload that the server gets if the span is `OWN`.
 fn told(payload: &[u8], text_length: usize, capabilities: Capabilities) -> (Named, Vec<u8>) {
     let mut wire = wire(payload);
     let text = wire.len() - text_length;
@@ -36,7 +36,7 @@ fn told(payload: &[u8], text_length: usize, capabilities: Capabilities) -> (Name
 }
 
 #[test]
-fn the_server_is_told_once() {
+fn the_server_gets_the_trace_context_exactly_once() {
     let long = "x".repeat(COMMAND_LENGTH_MAX);
     for (sql, parent_of, expected) in [
         ("SELECT 1", None, "/*traceparent='OWN'*/SELECT 1"),
@@ -55,7 +55,7 @@ fn the_server_is_told_once() {
             Some(CLIENT),
             "SELECT 1 /*a='b',traceparent='OWN'*/",
         ),
-        // With a comment in front these would be no errors any more.
+        // With a comment in front, these would no longer be errors.
         ("", None, ""),
         (" ; SELECT 1", None, " ; SELECT 1"),
         (
@@ -78,9 +78,9 @@ fn the_server_is_told_once() {
     }
 }
 
-/// What does not fit into its packet any more would be read as the next one, which the client has written.
+/// Bytes that overflow the packet would be read as the next packet, with content that the client controls.
 #[test]
-fn no_comment_makes_a_packet_too_long() {
+fn a_trace_comment_is_not_added_if_the_packet_would_overflow() {
     let sql = b"SELECT 1";
     let mut payload = b"\x03\x01\x01\x00\x01\xfe\x00\x01a".to_vec();
     put_lenenc_bytes(&mut payload, &vec![b'x'; PAYLOAD_LENGTH_MAX - 40]);
@@ -90,7 +90,7 @@ fn no_comment_makes_a_packet_too_long() {
 }
 
 #[test]
-fn the_connector_knows_better_than_the_framework() {
+fn the_traceparent_attribute_takes_precedence_over_a_comment() {
     let attribute = |value: &str| {
         let head = b"\x03\x01\x01\x00\x01\xfe\x00\x0btraceparent";
         [&head[..], &[value.len() as u8], value.as_bytes()].concat()
@@ -102,7 +102,7 @@ fn the_connector_knows_better_than_the_framework() {
     let expected = sql.replace(OTHER, OWN);
     assert_eq!(payload, [&attribute(OWN), expected.as_bytes()].concat());
 
-    // Of a comment that is not sampled nobody knows whether it is one.
+    // An unsampled context is left unchanged, because it is not known to be in a comment.
     let sql = format!("SELECT 1 /*traceparent='{}0'*/", &OTHER[..54]);
     let payload = [&attribute(CLIENT), sql.as_bytes()].concat();
     let (_, payload) = told(&payload, sql.len(), ATTRIBUTES);
@@ -110,7 +110,7 @@ fn the_connector_knows_better_than_the_framework() {
 }
 
 #[test]
-fn an_execution_names_its_trace_in_an_attribute() {
+fn the_trace_context_of_an_execute_is_read_from_its_attribute() {
     let types = b"\x03\0\0\xfe\0\x0btraceparent";
     let execute = |has_types: bool, value: &str| {
         let types: &[u8] = if has_types { types } else { b"" };
@@ -124,7 +124,7 @@ fn an_execution_names_its_trace_in_an_attribute() {
         assert_eq!(named.parent(), Some(parent(CLIENT)));
         named.replace(&mut wire, &parent(OWN));
         assert_eq!(wire, execute(has_types, OWN));
-        // Both are the statement's own.
+        // With two parameters, both values belong to the statement, and neither is an attribute.
         assert_eq!(
             Named::by_execution(&wire, 2, types, ATTRIBUTES),
             Named::default()
@@ -132,9 +132,9 @@ fn an_execution_names_its_trace_in_an_attribute() {
     }
 }
 
-/// The router decides by the text of the client, and the server runs the other.
+/// The router classifies the client's text, while the server runs the text with the comment.
 #[test]
-fn a_comment_in_front_changes_no_statement() {
+fn a_leading_trace_comment_does_not_change_the_classification() {
     let options = LexOptions::default();
     for sql in [
         "SELECT * FROM shop.product",
@@ -180,7 +180,7 @@ fn sampler(one_of: Option<u32>) -> Sampler {
 }
 
 #[tokio::test]
-async fn clients_that_trace_decide_themselves() {
+async fn a_clients_sampled_flag_overrides_the_routers_sampling() {
     for one_of in [None, Some(1)] {
         let sampler = sampler(one_of);
         let sampled = parent(CLIENT);
@@ -198,7 +198,7 @@ async fn clients_that_trace_decide_themselves() {
 }
 
 #[tokio::test]
-async fn one_of_so_many_begins_a_trace_and_not_always_the_same() {
+async fn one_in_n_statements_starts_a_trace_at_random_positions() {
     let sampler = sampler(Some(10));
     let mut places = [0; 10];
     for index in 0..100_000 {

@@ -12,7 +12,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use prometheus_client::metrics::counter::Counter;
 use vt_wire::error_code::{self, ErrorCode};
 
-/// What filters and log shippers select the lines by.
+/// The log target by which filters and log shippers select audit lines.
 const TARGET: &str = "vt_router::audit";
 /// About 50,000 lines of short statements.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -43,7 +43,7 @@ pub enum AuditResult {
     Failed,
     /// The line is written before the command's end.
     Started,
-    /// The session ended first, or some statement of the same query failed.
+    /// The outcome is unknown: the session ended first, or some statement of the same query failed.
     Unknown,
 }
 
@@ -56,7 +56,7 @@ pub struct Entry {
     pub error: Option<ErrorCode>,
     pub user: String,
     pub client: SocketAddr,
-    /// The load balancer that has named the client.
+    /// The load balancer whose PROXY header gave the client's address.
     pub proxy: Option<SocketAddr>,
     pub is_encrypted: bool,
     pub connection: u32,
@@ -109,7 +109,7 @@ impl Entry {
 #[must_use]
 pub fn denies_access(code: ErrorCode) -> bool {
     const NO_RIGHT_TO_EXPLAIN_VIEW: ErrorCode = 1345;
-    /// Also for a view whose definer or invoker lacks a right.
+    /// MySQL also returns this for a view whose definer or invoker lacks a privilege.
     const VIEW_INVALID: ErrorCode = 1356;
     const NO_RIGHT_TO_CREATE_ROUTINE: ErrorCode = 1419;
     const ACCESS_DENIED_WITHOUT_PASSWORD: ErrorCode = 1698;
@@ -182,7 +182,7 @@ impl Audit {
         self.settings.users.iter().any(|it| it == "*" || it == user)
     }
 
-    /// Never waits. An ordinary statement leaves a quarter of the queue to logins, refusals and DDL.
+    /// Queues a line without blocking. A quarter of the queue is reserved for logins, refusals and DDL.
     pub fn put(&self, entry: Entry) {
         let bytes_max = match entry.event {
             Event::Statement => self.bytes_max / 4 * 3,
@@ -204,7 +204,7 @@ impl Audit {
                 tokio::time::sleep(FLUSH_PERIOD).await;
             }
         };
-        // A log that takes nothing cannot be told about that either.
+        // A timeout is not logged, because the log itself is blocked.
         let _ = tokio::time::timeout(FLUSH_TIME_MAX, emptied).await;
     }
 }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_statements_first_and_says_how_many() {
+    fn a_full_queue_drops_statements_first_and_reports_the_count() {
         let (dropped, room) = (Counter::default(), 4 * entry(Event::Ddl).bytes());
         let (audit, writer) = Audit::new(AuditSettings::default(), dropped.clone(), room);
         for event in [[Event::Statement; 5], [Event::Login; 5]].concat() {

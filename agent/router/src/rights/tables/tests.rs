@@ -5,7 +5,7 @@ use crate::analysis::analyse;
 use crate::rights::tests::user;
 use crate::state::Role;
 
-/// The refusal of a statement in the keyspace `shop`, or nothing.
+/// The error message for a statement in the keyspace `shop`, or an empty string if it is allowed.
 fn refusal(user: &User, sql: &str) -> String {
     let (sql, options) = (sql.as_bytes(), LexOptions::default());
     let analysis = analyse(sql, &options).unwrap();
@@ -76,7 +76,7 @@ fn granted_tables_can_be_used() {
     }
 }
 
-/// Statements, and words of their refusals.
+/// Refused statements, each with a part of the expected error message.
 const REFUSED: &[(&str, &str)] = &[
     ("SELECT * FROM secret", "read in shop.secret"),
     ("TABLE secret", "read in shop.secret"),

@@ -18,17 +18,17 @@ const WRITE: Rights = Needs::WRITE.rights;
 const DDL: Rights = Needs::DDL.rights;
 
 pub(super) struct Use {
-    /// `None`: the session's.
+    /// `None` means the session's current keyspace.
     pub keyspace: Option<String>,
     pub table: String,
     pub needs: Rights,
-    /// A write reads it, and perhaps changes it too. The right `write` is enough for that.
+    /// The table is read by a write statement that may also change it. The `write` right is enough for that.
     pub may_change: bool,
 }
 
 pub(super) enum Uses {
     Tables(Vec<Use>),
-    /// It needs one of these rights on any table of its keyspaces.
+    /// The statement needs one of these rights on at least one table of its keyspaces.
     AnyTable(Rights),
     /// Rights on single tables are not enough.
     Keyspace,
@@ -52,7 +52,7 @@ pub(super) fn uses(statement: &Statement, sql: &[u8], own: &str, dialect: Dialec
     let items = Cursor::new(sql, 0, options).filter(|it| span.contains(it.span));
     let items = Vec::from_iter(items);
     let words = Words { sql, items: &items };
-    // The tokens alone, because the span may begin or end inside a version comment.
+    // Copy only the tokens, because the span may begin or end inside a version comment.
     let text = |within: Span| {
         let (mut text, mut end) = (Vec::new(), within.start);
         for item in items.iter().filter(|it| within.contains(it.span)) {
@@ -151,7 +151,7 @@ fn of_query(sql: &[u8], own: &str, (options, modes): Dialect<'_>) -> Result<Vec<
             listed.peek().is_none()
                 || listed.any(|it| same(tree.span(it), table.alias.unwrap_or(name)))
         });
-        // In an UPDATE of several tables, only MySQL knows the table of a column without a qualifier. It refuses what is left.
+        // In a multi-table UPDATE, only MySQL knows the table of an unqualified column, so it does the remaining check.
         let is_joined = matches!(tree.kind(root), NodeKind::Update { .. })
             && names.block(table.block).node == root;
         let needs = if table.changes {
@@ -171,7 +171,7 @@ fn of_query(sql: &[u8], own: &str, (options, modes): Dialect<'_>) -> Result<Vec<
     Ok(all)
 }
 
-/// The tables after the word TABLE, which are separated by commas.
+/// Parses the comma-separated tables after the word TABLE or TABLES.
 fn listed(ddl: &DdlStatement<'_>, needs: Rights) -> Uses {
     if ddl.object != ObjectKind::Table || ddl.names.is_empty() {
         return Uses::Keyspace;
@@ -185,7 +185,7 @@ fn listed(ddl: &DdlStatement<'_>, needs: Rights) -> Uses {
     Uses::Tables(ddl.names.iter().map(used).collect())
 }
 
-/// DDL of tables and indexes. A new name changes the vschema, which belongs to the whole keyspace.
+/// The tables that DDL on tables and indexes uses. A rename changes the vschema, so it needs keyspace rights.
 fn of_definition(ddl: &DdlStatement<'_>, options: &LexOptions) -> Uses {
     let tables = ddl.changed_tables();
     let renames = Changes::of(ddl, &CompiledKeyspace::default(), options).renames;

@@ -19,7 +19,7 @@ use crate::rewrite::parameters::{Bound, bind};
 use crate::session::sharded::ReplyForm;
 use crate::session::{Handled, Incoming, Session, Unanswered};
 
-/// Where a statement is prepared, and its text as the client has it.
+/// The shard on which a statement is prepared, and the client's original SQL.
 #[derive(Debug, Default)]
 pub(super) struct Shaped {
     pub target: Option<Target>,
@@ -27,7 +27,7 @@ pub(super) struct Shaped {
 }
 
 impl Session {
-    /// Puts the text by which the first shard knows the statement in the place of the client's, if it means tables of shards.
+    /// If the statement uses sharded tables, replaces the client's SQL with the SQL for the first shard.
     pub(super) async fn prepare_in_shard(
         &mut self,
         incoming: &mut Incoming,
@@ -44,7 +44,7 @@ impl Session {
         {
             return Ok(Shaped::default());
         }
-        // The statement keeps the client's names: the rules may be others when it runs.
+        // The statement keeps the client's table names, because the routing rules may change before it runs.
         let mut analysis = analyse(sql, &self.state.common.lex)?;
         let routed = rewriter.redirect(sql, &mut analysis)?;
         let Some(mut catalog) = self.catalog_for(&analysis) else {
@@ -68,8 +68,8 @@ impl Session {
         })
     }
 
-    /// Executes a statement by its text, with the values that came. Returns a shard instead if the statement, as it is now prepared, is to
-    /// be executed there.
+    /// Executes a statement by writing its values into the SQL. Returns a shard instead if the client's packet should
+    /// be forwarded to the statement prepared there.
     pub(super) async fn execute_over_shards(
         &mut self,
         incoming: &Incoming,
@@ -91,7 +91,7 @@ impl Session {
         Ok(None)
     }
 
-    /// Turns the statement into that of the shard which a cached plan finds for these values.
+    /// Points the prepared statement at the shard that a cached plan finds for these values.
     fn aim(&mut self, id: u32, whole: &[u8], bound: &Bound) -> Option<Target> {
         let statement = self.state.statements.get(&id)?;
         let is_plain = !bound.wants_cursor
@@ -104,7 +104,7 @@ impl Session {
             .catalog_for(&self.state, &statement.schemas, false)
             .filter(|_| is_plain)?;
         let (target, mut text) = self.cached_text(&catalog, &bound.sql)?;
-        // Such a plan changes only the table's name, which nearly always stands before the first value.
+        // A cached plan changes only the table's name, which nearly always comes before the first value.
         text.truncate(text.strip_suffix(&bound.sql[bound.first..])?.len());
         text.extend_from_slice(&whole[bound.first..]);
         text.insert(0, COM_STMT_PREPARE);
@@ -136,7 +136,7 @@ impl Session {
         let Some(text) = text else {
             return Ok(());
         };
-        // An answer without rows is the same in both protocols.
+        // A response without rows is the same in the text and binary protocols.
         let has_no_rows = matches!(
             analysis.first.kind,
             Kind::Insert | Kind::Replace | Kind::Update | Kind::Delete

@@ -12,13 +12,13 @@ use super::SwitchFollower;
 use crate::backend::own_account::OwnAccount;
 use crate::definitions::Inspector;
 
-/// A table that has switched during the open transaction.
+/// A table whose online schema change has switched during the open transaction.
 #[derive(Debug)]
 pub(super) struct Altered {
     keyspace: String,
-    /// Empty: any.
+    /// An empty name means any table.
     table: String,
-    /// Whether a view or a stored program may use it. None: nobody has asked yet.
+    /// Whether a view or a stored program may use the table. `None` if that has not been checked yet.
     has_users: Option<bool>,
 }
 
@@ -35,7 +35,7 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// Marks the keyspace as switched if the command may use such a table, which ends the transaction.
+    /// If the command may use an altered table, marks its keyspace as switched, which ends the transaction.
     pub(super) async fn check_altered(&mut self, now: &RoutingSnapshot) {
         let mut all = std::mem::take(&mut self.known.altered);
         for it in &mut all {
@@ -62,7 +62,7 @@ impl SwitchFollower<'_> {
         imminent.iter().any(|it| self.names_table(&it.1))
     }
 
-    /// A column of that name counts too, and so does EXECUTE, whose text only the server has.
+    /// Whether the command may name the table. A column of that name counts, as does EXECUTE, whose SQL is unknown.
     fn names_table(&self, table: &str) -> bool {
         let sql = match self.command {
             Command::Query(sql) => Cow::Borrowed(*sql),

@@ -20,7 +20,7 @@ pub(super) struct LeftBehind {
 }
 
 impl SwitchFollower<'_> {
-    /// Whether the command may use the keyspace without naming it, by a statement that its server has prepared.
+    /// Whether the command may use the keyspace without naming it, through a statement prepared on the server.
     pub(super) fn may_reach(&self, keyspace: &KeyspaceRoute) -> bool {
         let Command::Query(sql) = self.command else {
             return false;
@@ -33,8 +33,8 @@ impl SwitchFollower<'_> {
                 .any(|it| matches!(it.kind, Kind::Execute { .. } | Kind::Call))
     }
 
-    /// A statement that has found a shard closed waits for the switch. But the switch would wait for its transaction, if
-    /// that has used other moving shards, so the transaction is rolled back.
+    /// A statement that finds a shard closed waits for the switch. But if its transaction has used other moving shards,
+    /// the switch would wait for it in turn, so the transaction is rolled back.
     pub(super) fn end_if_in_the_way(&mut self) {
         if self.known.replans == 0 {
             self.known.used_moving_shards = self.state.common.uses_moving_shards.get();
@@ -65,7 +65,7 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// An error does not say that its statement has begun a transaction, and opened a snapshot.
+    /// Whether a transaction may be open. An error packet does not show whether its statement began one.
     fn may_be_in_transaction(&self) -> bool {
         let state = &self.state;
         state.is_in_transaction()
@@ -89,7 +89,7 @@ impl SwitchFollower<'_> {
         }
         drop(written);
         self.state.forget_places();
-        // An unsharded keyspace shares no transaction with another server, and an older snapshot may lack rows.
+        // An unsharded keyspace cannot continue a transaction on another server, and an older snapshot may lack rows.
         let must_end = match self.state.is_in_transaction() {
             true => {
                 !is_sharded(keyspace) || self.transaction.may_miss_rows_at(self.state, &handover.to)
@@ -115,7 +115,7 @@ impl SwitchFollower<'_> {
         let is_own = self.state.database_name() == name;
         let has_lost_locks =
             is_own && has_first_moved && self.transaction.has_locks_at(self.state, from);
-        // Plans can use further connections. Statements without a plan need the first shard, or the one that the session has chosen.
+        // Planned statements can use more connections. Others need the first shard, or the session's chosen one.
         let home = find_replica_set(now, self.state.database(), &[]).ok();
         let has_home_moved = home.is_some_and(|(set, schema)| {
             set.name != *from
@@ -140,8 +140,8 @@ impl SwitchFollower<'_> {
         }
     }
 
-    /// Gives up the connection that a keyspace has left, at the first command for it outside a transaction. The client
-    /// hears once that its state is gone, as after a failover.
+    /// Releases the connection to a server that a keyspace has left, at the first command for that keyspace outside a
+    /// transaction. The client gets one error about its lost session state, as after a failover.
     pub(super) fn leave_old_set(&mut self) {
         let snapshot = self.worker.topology.load();
         for left in std::mem::take(&mut self.known.left_behind) {

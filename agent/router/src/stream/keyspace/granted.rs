@@ -8,7 +8,7 @@ use vt_sql::ddl::{DdlStatement, NameCase, ObjectKind, Operation};
 
 use crate::stream::may_stream;
 
-/// By default, all tables.
+/// The tables that a stream's user may read. The default is all tables.
 #[derive(Clone, Default)]
 pub struct GrantedTables {
     only: Option<BTreeSet<String>>,
@@ -35,7 +35,7 @@ impl GrantedTables {
         if self.only.is_none() {
             return true;
         }
-        // In any other mode, no string can stand where a table does.
+        // Use ANSI_QUOTES: in other modes a double-quoted string cannot appear in place of a table name.
         let options = LexOptions::default().with_sql_mode(b"ANSI_QUOTES");
         let ddl = DdlStatement::parse(sql, &options);
         // The other tables of CREATE and ALTER are the parents of foreign keys.

@@ -13,7 +13,7 @@ use crate::stream::fold::{Folded, Folder, gtid_of, split};
 use crate::stream::past::Past;
 use crate::stream::{Stop, unreadable};
 
-/// So many of a server's transactions are read: the first number that does not reach far into the past.
+/// How many of a server's newest transactions to read. The first count that stays within the time window is used.
 const DEPTHS: [u64; 5] = [10_000, 1_000, 100, 10, 1];
 
 /// The commit time of the oldest of these transactions.
@@ -27,7 +27,7 @@ async fn first_time(past: &Past<'_>, gtids: &GtidSet) -> Result<u64, Stop> {
     Ok(0)
 }
 
-/// GTIDs do not tell which server was the primary last, and a server reads every file from the oldest wanted one on.
+/// The transactions to read again, chosen by commit time: GTIDs do not tell which server was the primary last.
 async fn newest(past: &Past<'_>, logged: &GtidSet) -> Result<GtidSet, Stop> {
     let mut servers = Vec::new();
     for source in logged.sources() {
@@ -52,13 +52,13 @@ async fn newest(past: &Past<'_>, logged: &GtidSet) -> Result<GtidSet, Stop> {
     Ok(wanted)
 }
 
-/// Passes events through a rewriter whose output nobody gets.
+/// Passes events through a rewriter to learn their rows, and discards the output.
 struct Learner {
     rewriter: Rewriter,
     reader: StreamReader,
     feed: Feed,
     skipped: GtidSet,
-    /// The first row that was learned here.
+    /// The version number of the first row that this learner recorded.
     first: u64,
 }
 
@@ -80,7 +80,7 @@ impl Learner {
             }
             found => self.rewriter.take(&found, event, &mut self.feed).is_err(),
         };
-        // What was not read may have changed the rows before it.
+        // The transactions that were skipped may have changed the rows learned so far.
         if has_gap {
             self.forget();
         }
@@ -101,7 +101,7 @@ impl Learner {
                     Folded::Commit(commit) => commit,
                 };
                 let Some(mut branch) = commit.branch.take() else {
-                    // It has kept its rows locked since before those that are known here were inserted.
+                    // This branch has held its row locks since before the rows learned here were inserted.
                     continue;
                 };
                 let (head, end) = commit.frame(&branch).map_err(unreadable)?;
@@ -123,7 +123,7 @@ impl Learner {
     }
 }
 
-/// `have` is what the client has got since shards last moved.
+/// Tells `rewriter` the recently inserted rows. `have` is the client's transactions since shards last moved.
 pub async fn learn_rows(
     past: &Past<'_>,
     have: &GtidSet,

@@ -1,6 +1,7 @@
-//! Which replica sets a position of a keyspace has to read, and which of their transactions may come next. Pure.
+//! Decides which replica sets a keyspace's stream must read from its position, and which transactions may come next.
+//! Pure.
 //!
-//! When shards have moved, a client gets the old replica set's log up to the switch before the new one's from there on.
+//! After a move of shards, a client gets the old replica set's log up to the switch, and then the new one's.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -13,7 +14,7 @@ use crate::stream::fold::Gtid;
 
 #[derive(Debug, Default)]
 pub struct ReadOrder {
-    /// Where the shards are now.
+    /// The replica sets that hold the keyspace's shards now.
     present: BTreeSet<ReplicaSetName>,
     /// The handovers that the client has not reached, oldest first.
     pending: VecDeque<Handover>,
@@ -37,7 +38,7 @@ impl ReadOrder {
         self.known = keyspace.handovers.last().map_or(0, |it| it.number);
     }
 
-    /// Passes the handovers that the position has reached, and says whether there was one.
+    /// Removes the pending handovers that the position `have` has reached. Returns whether there were any.
     pub fn advance(&mut self, have: &mut GtidSet) -> bool {
         let count = self.pending.len();
         // A client that began on the new replica set, after the whole keyspace had arrived there, is past all earlier ones.
@@ -62,7 +63,7 @@ impl ReadOrder {
                 .passed
                 .union(&passed.closed_at)
                 .union(&passed.opened_at);
-            // Until then that replica set's log has only copies, and may be purged.
+            // Before the handover, the new replica set's log has only copied rows, and may have been purged.
             if passed.are_first {
                 *have = have.union(&passed.opened_at);
             }
@@ -70,7 +71,7 @@ impl ReadOrder {
         self.pending.len() < count
     }
 
-    /// Those that had the shards before the pending handovers.
+    /// The replica sets that held the shards before the pending handovers.
     pub fn sets(&self) -> BTreeSet<ReplicaSetName> {
         let mut sets = self.present.clone();
         for handover in self.pending.iter().rev() {

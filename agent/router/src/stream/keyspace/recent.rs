@@ -1,20 +1,21 @@
-//! Keeps a client from losing a row that has gone to a shard on another replica set. Pure.
+//! Keeps a client from losing a row that has moved to a shard on another replica set. Pure.
 //!
-//! Such a row's INSERT may come before its DELETE, and no order of transactions avoids that when rows cross in both
-//! directions. So a DELETE of a key that another shard has just got is followed by a DELETE and an INSERT of that shard's
-//! row. The pair restores the row for a client that goes by primary keys, and cancels out for one that counts changes.
+//! Such a row's INSERT may come before its DELETE, and no order of transactions avoids that when rows move in both
+//! directions. So a DELETE of a key that another shard has just inserted is followed by a DELETE and an INSERT of that
+//! shard's row. The pair restores the row for a client that tracks primary keys, and cancels out for one that counts
+//! changes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use vt_wire::binlog::rows::keyed::{Change, KeyedTable};
 
-/// The two parts of a transaction are milliseconds apart, unless a failover comes between them.
+/// How long rows are remembered. A transaction's two parts are milliseconds apart, unless a failover intervenes.
 pub const WINDOW_US: u64 = 600_000_000;
 const ROW_BYTES_MAX: usize = 32 << 20;
-/// Keys stay longer than their rows, so that a row that is missing here ends the stream.
+/// The memory limit for keys. They are kept longer than their rows, so that a missing row ends the stream.
 const KEY_BYTES_MAX: usize = 32 << 20;
-/// What a version takes besides its key and its row.
+/// The memory that a `Version` takes besides its key and its row.
 const OVERHEAD_BYTES: usize = 160;
 /// DDL without these words removes no row.
 const REMOVING_WORDS: [&str; 4] = ["truncate", "drop", "rename", "partition"];
@@ -37,7 +38,7 @@ impl Table {
     }
 }
 
-/// A row that one shard has.
+/// A recently written row of one shard.
 struct Version {
     table: Rc<Table>,
     key: Name,
@@ -50,16 +51,16 @@ pub struct Forgotten;
 
 #[derive(Default)]
 pub struct RecentRows {
-    /// By shard and name. Versions share them.
+    /// The tables, by shard and name. The row versions share them.
     tables: BTreeMap<(Name, Name), Rc<Table>>,
-    /// Those of the open transaction, by their numbers.
+    /// The tables of the open transaction, by table id.
     open: BTreeMap<Vec<u8>, Rc<Table>>,
     time_us: u64,
     /// The number of the next version.
     pub next: u64,
     versions: BTreeMap<u64, Version>,
     rows: BTreeMap<u64, Vec<u8>>,
-    /// By key and shard.
+    /// The version numbers, by key and shard.
     numbers: BTreeMap<(Name, Name), u64>,
     /// A table's versions below this number may no longer be current.
     outdated: BTreeMap<(Name, Name), u64>,
@@ -105,7 +106,7 @@ impl RecentRows {
             return Ok(events);
         };
         let Ok(changes) = table.layout.changes(event, has_checksum) else {
-            // A partial update of JSON may have changed any of them.
+            // A partial JSON update may have changed any remembered row of the table.
             self.outdated.insert(table.names(), self.next);
             return Ok(events);
         };
@@ -150,7 +151,7 @@ impl RecentRows {
         if !REMOVING_WORDS.iter().any(|it| has(it.as_bytes())) {
             return;
         }
-        // The statement may spell other names in another way.
+        // Names with non-ASCII characters or backticks may be spelled differently in the statement.
         let may_name = |name: &[u8]| !name.is_ascii() || name.contains(&b'`') || has(name);
         let is_hit = |(shard, name): &(Name, Name)| {
             (schemas.contains(&&shard[..]) || has(shard)) && may_name(name)
@@ -176,7 +177,7 @@ impl RecentRows {
     }
 
     fn insert(&mut self, table: &Rc<Table>, key: Name, row: Vec<u8>) {
-        // A transaction comes again after a change of its source.
+        // A transaction is sent again after a change of source, so the row may be known already.
         if let Some(number) = self.number_of(table, &key) {
             self.remove(number);
         }
@@ -249,7 +250,7 @@ mod tests {
     const UPDATE: u8 = 31;
     const DELETE: u8 = 32;
 
-    /// Of a table with a TINYINT as its key, a LONGBLOB, and a TINYINT that is NULL.
+    /// A row event for a table with a TINYINT key, a LONGBLOB, and a TINYINT that is NULL.
     fn rows(kind: u8, images: &[(u8, &str)]) -> Vec<u8> {
         let mut body = vec![7, 0, 0, 0, 0, 0, 3, 0, 2, 0, 3, 7];
         body.extend((kind == UPDATE).then_some(7));
@@ -266,7 +267,7 @@ mod tests {
         event(kind, &body).to_vec()
     }
 
-    /// The row events that follow.
+    /// Passes one row event to `recent`, and returns the row events that must follow it.
     fn take(
         recent: &mut RecentRows,
         shard: &str,
@@ -306,7 +307,7 @@ mod tests {
     fn minimal_images_are_merged() {
         let recent = &mut RecentRows::default();
         take(recent, "s$b", INSERT, &[(1, "new")]).unwrap();
-        // The key before, and only the last column after.
+        // The before image has only the key, and the after image only the last column.
         let update = event(UPDATE, &[7, 0, 0, 0, 0, 0, 1, 0, 2, 0, 3, 1, 4, 0, 1, 0, 9]);
         recent.take_rows(&update, false).unwrap();
         let found = take(recent, "s$a", DELETE, &[(1, "old")]).unwrap();
@@ -334,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_did_not_fit_is_an_error() {
+    fn a_needed_row_that_exceeded_the_memory_limit_is_an_error() {
         let recent = &mut RecentRows::default();
         take(recent, "s$b", INSERT, &[(1, &"x".repeat(ROW_BYTES_MAX))]).unwrap();
         assert_eq!(take(recent, "s$a", DELETE, &[(1, "old")]), Err(Forgotten));

@@ -1,4 +1,4 @@
-//! Writes the transactions of several servers as the log of one, which has only the keyspace, under its own name. Pure.
+//! Rewrites several servers' transactions into one binary log that has only the keyspace, under its own name. Pure.
 
 use vt_proto::gtid::GtidSet;
 use vt_proto::workflow::{Mark, SCHEMA_PREFIX};
@@ -16,7 +16,7 @@ use crate::stream::feed::{Feed, HELD_BYTES_MAX, switched};
 use crate::stream::fold::Gtid;
 use crate::stream::{Stop, unreadable};
 
-/// Offsets have 32 bits.
+/// The size at which a new log file begins. Offsets in a file have only 32 bits.
 const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The routers' own tables, which clients do not see.
 const HIDDEN_PREFIX: &str = "_vitrail_";
@@ -31,7 +31,7 @@ pub fn file_name(keyspace: &str, number: u32) -> String {
 struct Transaction {
     gtid: Option<Gtid>,
     has_checksums: bool,
-    /// The GTID event comes first. A long transaction leaves as it comes, with the length that its source has declared.
+    /// The buffered events, GTID first. A long transaction is sent on as it arrives, with the source's declared length.
     held: Vec<Vec<u8>>,
     held_bytes: usize,
     is_sent_in_part: bool,
@@ -54,7 +54,7 @@ pub struct Rewriter {
     open: Transaction,
 }
 
-/// Ignores case, as a server may do in names.
+/// The position of `part` in `text`, ignoring case, as a server may do for names.
 fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len())
         .position(|it| it.eq_ignore_ascii_case(part))
@@ -85,7 +85,7 @@ impl Rewriter {
         }
     }
 
-    /// None for a schema of another keyspace; otherwise whether it is the first shard's. `shop$_80` begins at zero.
+    /// Whether `schema` is the keyspace's first shard, such as `shop$_80`. `None` for a schema of another keyspace.
     fn is_first_shard(&self, schema: &[u8]) -> Option<bool> {
         let (name, range) = schema.split_at_checked(self.keyspace.len())?;
         match range {
@@ -123,7 +123,7 @@ impl Rewriter {
             without_checksum(&rotation)
         });
         feed.checksums = *has_checksums;
-        // It has room for a checksum in any case.
+        // A format description event always has room for a checksum.
         let format = at_offset(format, MAGIC.len() as u32, (true, true))?;
         self.offset = (MAGIC.len() + format.len()) as u32;
         feed.put(&format);
@@ -154,7 +154,7 @@ impl Rewriter {
         };
     }
 
-    /// False if the client has a part of it, which it drops only with its connection.
+    /// Discards the open transaction. False if the client has part of it, which only a disconnect discards.
     pub fn forget_transaction(&mut self) -> bool {
         !std::mem::take(&mut self.open).is_sent_in_part
     }
@@ -239,7 +239,7 @@ RouterError::Stream(format!(
 })
     }
 
-    /// DDL runs in every shard, and the client gets that of the first.
+    /// Rewrites a statement event. DDL runs in every shard, and the client gets only the first shard's.
     fn statement(
         &self,
         schemas: &[&[u8]],
@@ -305,7 +305,7 @@ RouterError::Stream(format!(
         Ok(())
     }
 
-    /// A transaction without changes of the keyspace leaves empty, or the client's position would have a gap.
+    /// Ends a transaction. One without changes of the keyspace is sent empty, so that the client's position has no gap.
     pub fn end(&mut self, feed: &mut Feed) -> Result<(), Malformed> {
         let (open, sums) = (&mut self.open.held, self.open.has_checksums);
         if !self.open.is_sent_in_part {
@@ -313,7 +313,7 @@ RouterError::Stream(format!(
                 open.extend(["BEGIN", "COMMIT"].map(|it| statement_event(gtid, "", it, sums)));
             }
             let rest = open.iter().skip(1).map(Vec::len).sum::<usize>();
-            // A tagged GTID keeps its length, which readers only show.
+            // A tagged GTID event keeps its old transaction length, which clients only display.
             if let Some(gtid) = open.first_mut()
                 && let Ok(exact) = with_length(gtid, rest as u64, sums)
             {

@@ -10,9 +10,9 @@ use mysql_async::{Conn, Row, Value};
 
 use super::{Bed, number, run};
 
-/// Each table has so many rows.
+/// The number of rows in each table.
 const ROWS: u64 = 20_000;
-/// A twentieth of one table.
+/// The most rows that a statement may read: a twentieth of one table.
 const ROWS_READ_MAX: u64 = ROWS / 20;
 
 /// Name, sharding key, definition, and the values of row `n`.
@@ -52,7 +52,7 @@ const QUERIES: [&str; 15] = [
         WHERE a.sku = 'S14' ORDER BY 1",
     "SELECT s.id, b.email FROM sale s JOIN buyer b ON b.id = s.buyer_id ORDER BY s.made DESC LIMIT 10",
     "SELECT l.id, a.sku FROM line l LEFT JOIN article a ON a.id = l.article_id ORDER BY l.id DESC LIMIT 5, 10",
-    // Two of three rows are dropped, so the first attempt is too short.
+    // The filter drops two of three rows, so the first attempt returns too few.
     "SELECT l.id, a.sku FROM line l JOIN article a ON a.id = l.article_id WHERE a.stock = 0 ORDER BY l.id DESC LIMIT 20",
     "SELECT a.id, (SELECT COUNT(*) FROM line l WHERE l.article_id = a.id) FROM article a ORDER BY a.id LIMIT 10",
     "SELECT sku FROM article WHERE id IN (SELECT article_id FROM line WHERE buyer_id = 8) ORDER BY id",
@@ -146,7 +146,7 @@ async fn typical_statements_read_no_whole_table() {
             "prepared: {sql}"
         );
     }
-    // A session that keeps its connection would get no snapshot either.
+    // The session must not be pinned to a connection, because it would then get no snapshot either.
     let explained: Vec<(String, String)> = bed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
     assert!(
         explained.iter().any(|it| it.1 == "any pooled connection"),

@@ -69,7 +69,8 @@ pub async fn follow_their_rows(bed: &mut Bed) {
     assert_eq!(logins(bed).await, [4]);
 }
 
-/// Whichever connection of a transaction is lost before its commit, every row that is there is found, and no login stays taken for nobody.
+/// Whichever connection of a transaction is lost before its commit, the lookup finds every existing row, and no
+/// orphaned lookup row blocks a login name.
 pub async fn outlast_half_a_commit(bed: &mut Bed) {
     make(bed).await;
     let open = "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx \
@@ -81,7 +82,7 @@ pub async fn outlast_half_a_commit(bed: &mut Bed) {
             run(&mut writer, "BEGIN").await;
             run(&mut writer, "INSERT INTO member VALUES (1, 4), (4, 1)").await;
             let mut admin = bed.servers[server].admin().await;
-            // The server renews this table ten times a second, unless it is read more often.
+            // The server refreshes `innodb_trx` every 100 ms, but only if it is not read more often than that.
             let mut looks = 0..500;
             let thread: u64 = loop {
                 assert!(

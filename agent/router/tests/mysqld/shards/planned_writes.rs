@@ -17,12 +17,12 @@ async fn session(bed: &Bed) -> Conn {
 }
 
 #[tokio::test]
-async fn writes_read_as_on_one_server() {
+async fn writes_that_read_rows_behave_as_on_one_server() {
     let mut bed = Bed::start().await;
     bed.same(&[
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
-        // It matches nothing.
+        // This UPDATE matches no rows.
         UPDATE,
     ])
     .await;
@@ -31,7 +31,7 @@ async fn writes_read_as_on_one_server() {
     a_queue_passes_a_waiting_alter(&mut bed).await;
 }
 
-/// The rows take 12 MB, more than the router keeps of one answer.
+/// The rows take 12 MB, more than the router buffers of one response.
 async fn wide_rows_keep_the_transaction(bed: &mut Bed) {
     let rows: Vec<_> = (1..=120)
         .map(|id| format!("({id}, REPEAT('x', 100000))"))
@@ -89,7 +89,7 @@ async fn a_queue_passes_a_waiting_alter(bed: &mut Bed) {
 }
 
 #[tokio::test]
-async fn a_queue_needs_no_second_connection() {
+async fn a_job_queue_query_works_without_a_second_connection() {
     let mut bed = Bed::start_with(|config| config.pool.connections = 1).await;
     run(&mut bed.spread, "BEGIN").await;
     run(&mut bed.spread, "SELECT COUNT(*) FROM product").await;

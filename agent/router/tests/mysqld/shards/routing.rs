@@ -7,9 +7,9 @@ use mysql_async::prelude::Queryable;
 
 use super::{Bed, metric, number, run};
 
-/// A write and a prepared read wait for the primary of a shard, which meanwhile goes to the other replica set.
+/// A write and a prepared read wait for a shard's primary, while the shard moves to the other replica set.
 #[tokio::test]
-async fn a_held_statement_follows_its_shard() {
+async fn a_held_statement_runs_where_its_shard_has_moved() {
     let mut bed = Bed::start().await;
     let mut reader = Conn::new(bed.router.options("spread")).await.unwrap();
     let read = reader
@@ -51,7 +51,7 @@ async fn a_held_statement_follows_its_shard() {
     assert_eq!(number(&mut bed.spread, amount).await, 40);
 }
 
-/// A new revision has the table's columns read again, for one statement. The other cached plans stay, unless the columns differ.
+/// After a new revision, one statement reloads the table's columns. Other cached plans stay unless the columns changed.
 pub async fn cached_plans_outlive_a_revision(bed: &mut Bed) {
     let all = ["name", "amount", "id"].map(|it| format!("SELECT {it} FROM product WHERE id = 1"));
     let plans_for_all = async |bed: &mut Bed| {

@@ -1,4 +1,4 @@
-//! Statements at the limits of size and nesting: each is answered or refused by name, and the router goes on.
+//! Statements at the size and nesting limits: each succeeds or gets an error naming the limit, and the router survives.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
@@ -6,7 +6,7 @@ use mysql_async::{Conn, Error};
 use super::{Bed, number};
 use crate::server::TestRouter;
 
-/// Each common table expression reads the one before it, as `from` says with `@`.
+/// A chain of common table expressions. Each reads the previous one, for which `@` stands in `from`.
 fn chain(length: usize, from: &str) -> String {
     let link = |at: usize| {
         format!(
@@ -74,7 +74,7 @@ pub async fn limits_are_named(bed: &mut Bed) {
     for sql in [list(100_000), variable] {
         refused(&mut session, &sql, 1104, "4 MiB (memory_max_mb").await;
     }
-    // Each takes more than half of the memory, and gives it back.
+    // Each run needs more than half of the memory limit, so the second shows that the first freed it.
     let expected = number(&mut bed.spread, &list(1)).await;
     for _ in 0..2 {
         assert_eq!(number(&mut session, &list(25_000)).await, expected);

@@ -31,7 +31,7 @@ async fn sessions(bed: &Bed, setting: &str) -> [Conn; 2] {
     both
 }
 
-/// Tells the first value that differs.
+/// Asserts that the rows are equal, and reports the first value that differs.
 fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
     assert_eq!(found.len(), expected.len(), "rows of {what}");
     for (found, expected) in found.iter().zip(expected) {
@@ -47,7 +47,7 @@ fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
     }
 }
 
-/// Read without ORDER BY, so that each server gives its own rows and the router carries nothing.
+/// Compares a table in both keyspaces. Without ORDER BY, each server returns its own rows and none are copied.
 async fn assert_stored(bed: &mut Bed, list: &str, table: &str, what: &str) {
     let mut both = Vec::new();
     for session in [&mut bed.spread, &mut bed.whole] {
@@ -59,7 +59,7 @@ async fn assert_stored(bed: &mut Bed, list: &str, table: &str, what: &str) {
     assert_same(what, &both[0], &both[1]);
 }
 
-/// The same by one row at a time: a subquery in the list would make the rows travel.
+/// Compares the sample values row by row, because a subquery in the select list would copy rows between servers.
 async fn assert_samples(bed: &mut Bed, samples: &Samples, table: &str, what: &str) {
     assert_stored(bed, "1", table, what).await;
     let ids: Vec<u64> = bed
@@ -88,7 +88,7 @@ async fn each(bed: &mut Bed, all: &[&str]) {
     }
 }
 
-/// A UNION of shards shows a ZEROFILL column without its zeros, also on one server.
+/// The select list, with `+ 0` on ZEROFILL columns: a UNION of shards drops their zeros, even on one server.
 fn shown(samples: &Samples) -> String {
     let definition = samples.definition();
     let list = samples.names().into_iter().map(|it| {
@@ -117,7 +117,7 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
         // Each server reads its rows, and the router inserts them.
         ("copy", "INSERT INTO copy SELECT * FROM sample".to_owned()),
         ("copy", "DELETE FROM copy".to_owned()),
-        // They pass through another server first.
+        // These rows pass through another server first.
         (
             "copy",
             format!(
@@ -176,7 +176,7 @@ pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, f FLOAT, z INT(5) ZEROFILL, e ENUM('7', '5'), b BLOB, l VARCHAR(9) CHARSET latin1, j JSON, x BIT(8))",
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
         "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
-        // Only one shard has the zeros of a ZEROFILL.
+        // A ZEROFILL column keeps its zeros only if a single shard is read.
         "INSERT INTO copy SELECT * FROM sample WHERE id = 1",
         "INSERT INTO copy SELECT id + 60, f, z, e, b, l, j, x FROM sample WHERE id = 4",
         "INSERT INTO copy (id, f, e, b, l, j, x) SELECT id + 70, f, e, b, l, j, x FROM sample",
@@ -226,7 +226,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
         )
         .await;
         let [mut spread, _] = sessions(bed, setting).await;
-        // The router merges a page that is sorted by columns, and its JSON goes through no other server.
+        // The router merges a page sorted by plain columns itself. `id + 0` makes the JSON pass through another server.
         let query = match column {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
             _ => "SELECT * FROM sample ORDER BY id LIMIT 5",
@@ -310,7 +310,7 @@ pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
         number(&mut bed.spread, sql).await,
         i64::from(crc32fast::hash(&long))
     );
-    // Each quote takes two bytes in a text.
+    // Each quote takes two bytes in SQL text.
     let quotes = raw.execute_with_blobs(
         "INSERT INTO sample VALUES (23, ?)",
         &[&vec![b'\''; 40_000_000]],
@@ -320,7 +320,7 @@ pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
 }
 
 pub async fn ignore_the_select_limit_of_any_session(bed: &mut Bed) {
-    // Nothing is known of the table yet, and the first to ask has a limit.
+    // The table's metadata is not cached yet, and the first session to use it has an `sql_select_limit`.
     each(
         bed,
         &["CREATE TABLE copy (id BIGINT PRIMARY KEY, name VARCHAR(100), amount INT)"],

@@ -8,7 +8,7 @@ use super::walk::{Joined, Walker};
 use super::{BlockId, ColumnName, Condition, ConditionPlace, Fact, Owner, TableId, Value};
 
 impl Walker<'_> {
-    /// Called when all columns are known.
+    /// Derives the facts from all conditions. Called after all columns are resolved.
     pub fn add_facts(&mut self) {
         let mut facts = Vec::new();
         for (index, block) in self.names.blocks.iter().enumerate() {
@@ -101,7 +101,8 @@ impl Walker<'_> {
         })
     }
 
-    /// An outer join keeps the rows of one side whatever its condition says, unless WHERE drops those that it has filled with NULL.
+    /// Whether ON filters one side of a join. An outer join keeps its preserved side, unless WHERE drops NULL-filled
+    /// rows.
     fn limits_side(&self, join: &Joined, is_right: bool, block: BlockId) -> bool {
         let supplied = match join.kind {
             JoinKind::Left | JoinKind::NaturalLeft if !is_right => &join.right,

@@ -8,7 +8,7 @@ use super::walk::{Joined, Walker};
 use super::{BlockId, Condition, ConditionPlace, Filter, Owner, TableId};
 use crate::builtin::is_builtin;
 
-/// Functions that answer otherwise the next time, on another server, or that do something.
+/// Functions that have side effects, or whose result may differ between calls or between servers.
 const VOLATILE: [&[u8]; 47] = [
     b"BENCHMARK",
     b"CHARSET",
@@ -59,7 +59,7 @@ const VOLATILE: [&[u8]; 47] = [
     b"VERSION",
 ];
 
-/// Those of them that have one value for a whole statement.
+/// The volatile functions that keep one value for a whole statement.
 const OF_STATEMENT: [&[u8]; 13] = [
     b"CURDATE",
     b"CURRENT_DATE",
@@ -77,7 +77,7 @@ const OF_STATEMENT: [&[u8]; 13] = [
 ];
 
 impl Walker<'_> {
-    /// Called when all columns are known.
+    /// Collects the filters from all conditions. Called after all columns are resolved.
     pub fn add_filters(&mut self) {
         let mut filters = Vec::new();
         for (index, block) in self.names.blocks.iter().enumerate() {
@@ -104,7 +104,7 @@ impl Walker<'_> {
         self.names.filters = filters;
     }
 
-    /// The table of all columns in a condition, if it is one.
+    /// The table that all columns of a condition belong to, if there is exactly one.
     fn only_table(&self, condition: NodeId) -> Option<TableId> {
         let mut only = None;
         for node in self.tree.descendants(condition) {
@@ -122,7 +122,7 @@ impl Walker<'_> {
         only
     }
 
-    /// Whether no outer join has put NULLs in the place of the table's rows where the condition is asked: `IS NULL` would find those.
+    /// Whether the condition is evaluated before any outer join fills the table with NULLs, which `IS NULL` matches.
     fn is_before_nulls(&self, condition: Condition, table: TableId, block: BlockId) -> bool {
         let tables = &self.names.block(block).tables;
         let Some(index) = tables.iter().position(|it| *it == table) else {
@@ -139,19 +139,19 @@ impl Walker<'_> {
             ConditionPlace::On(node) => joins.iter().find(|join| join.node == node),
         };
         joins.iter().filter(supplies).all(|join| {
-            // That of the condition itself comes after it.
+            // The condition's own join adds its NULLs only after the condition is evaluated.
             asked.is_some_and(|asked| join.node == asked.node || !is_within(join, asked))
         })
     }
 }
 
-/// Whether an expression has the same value wherever and how often it is asked.
+/// Whether an expression has the same value on any server, however often it is evaluated.
 pub fn is_repeatable(tree: &Tree, sql: &[u8], expression: NodeId) -> bool {
     let is_volatile = |name: &[u8]| VOLATILE.iter().any(|it| it.eq_ignore_ascii_case(name));
     is_pure(tree, sql, expression, is_volatile)
 }
 
-/// The same of an expression that may have subqueries, whose tables the other server has.
+/// Like [`is_repeatable`], but allows subqueries, whose tables the other server must have.
 pub fn is_repeatable_with_subqueries(tree: &Tree, sql: &[u8], node: NodeId) -> bool {
     let mut inner = tree.children(node);
     match tree.kind(node) {
@@ -174,7 +174,7 @@ pub fn is_repeatable_with_subqueries(tree: &Tree, sql: &[u8], node: NodeId) -> b
     }
 }
 
-/// Whether it has the same value how often it is asked, by one statement of one server.
+/// Whether an expression has the same value each time that one statement on one server evaluates it.
 fn is_steady(tree: &Tree, sql: &[u8], expression: NodeId) -> bool {
     let is_volatile = |name: &[u8]| {
         let is_it = |it: &&[u8]| it.eq_ignore_ascii_case(name);
@@ -196,8 +196,8 @@ pub fn has_volatile(tree: &Tree, sql: &[u8]) -> bool {
         })
 }
 
-/// Whether several statements can share the work of this one: nothing in it has a side effect, or depends on its connection or on the
-/// rows before. Each of them has its own NOW().
+/// Whether the statement can be split into several: nothing in it has side effects, or depends on the connection or on
+/// earlier rows. Each part gets its own NOW().
 pub fn can_run_in_parts(tree: &Tree, sql: &[u8]) -> bool {
     let is_harmless = |call: NodeId| {
         let name = function_name(tree, sql, call);
@@ -222,7 +222,7 @@ pub fn can_run_in_parts(tree: &Tree, sql: &[u8]) -> bool {
         })
 }
 
-/// The name of the first function in this part that is not MySQL's own.
+/// The name of the first function below `node` that is not built into MySQL.
 pub fn stored_function<'a>(tree: &Tree, sql: &'a [u8], node: NodeId) -> Option<&'a [u8]> {
     let calls = tree.descendants(node).filter(|it| {
         matches!(
@@ -263,7 +263,7 @@ fn is_pure(
         | NodeKind::Opaque
         | NodeKind::Default
         | NodeKind::Over => false,
-        // Another schema's name would have to be found again.
+        // A schema-qualified column is excluded, because its schema would have to be resolved again.
         NodeKind::Column => tree.children(node).count() < 3,
         NodeKind::Call { function, .. } => function == Function::Other && is_steady_call(node),
         _ => true,

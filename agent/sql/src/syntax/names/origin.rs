@@ -5,11 +5,11 @@ use super::super::tree::Tree;
 use super::{ColumnName, Names, Owner, Source};
 
 impl Names {
-    /// The innermost column that this one is a copy of: each of its values is one of that column's, or NULL. It is the column
-    /// itself for a stored table, and where a query computes or unites.
+    /// The innermost column that this one is a copy of: each of its values is one of that column's, or NULL. Returns
+    /// the column itself if it belongs to a stored table, is computed, or comes from a UNION.
     pub fn origin(&self, tree: &Tree, sql: &[u8], column: ColumnName) -> ColumnName {
         let mut column = column;
-        // Each step leads to a block further inside, or in front.
+        // Each step leads to an inner or earlier block, so the number of blocks bounds the loop.
         for _ in 0..self.blocks.len() {
             match self.copied(tree, sql, column) {
                 Some(inner) => column = inner,
@@ -19,8 +19,8 @@ impl Names {
         column
     }
 
-    /// The innermost column of which a fact about this one holds, too: each row of the queries between them is made of one of its rows,
-    /// and nothing else reads those queries.
+    /// The innermost column to which a fact about this one also applies. Each row of the queries in between must come
+    /// from a single row of its table, and nothing else may read those queries.
     pub fn limited(&self, tree: &Tree, sql: &[u8], column: ColumnName) -> ColumnName {
         let mut column = column;
         for _ in 0..self.blocks.len() {
@@ -66,7 +66,7 @@ impl Names {
         let columns = tree.child(definition, |kind| kind == NodeKind::Columns);
         let item = match columns {
             Some(columns) => {
-                // With a star in the list, places say nothing.
+                // With a star in the select list, columns cannot be matched by position.
                 if tree
                     .children(list)
                     .any(|it| tree.kind(it) == NodeKind::Star)
@@ -97,7 +97,7 @@ impl Names {
         self.picked(tree, value)
     }
 
-    /// The column that each value of an expression is taken from: itself, or what MIN and MAX read.
+    /// The column that an expression's values come from: the expression itself, or the argument of MIN or MAX.
     fn picked(&self, tree: &Tree, value: NodeId) -> Option<ColumnName> {
         let value = match tree.kind(value) {
             NodeKind::Call {
@@ -141,7 +141,7 @@ impl Names {
     }
 }
 
-/// Whether a row of a query may depend on other rows than those that it is made of.
+/// Whether a result row may depend on other rows, as with LIMIT, grouping, windows or user variables.
 pub fn gathers(tree: &Tree, query: NodeId) -> bool {
     tree.descendants(query).any(|node| match tree.kind(node) {
         NodeKind::Limit { .. }

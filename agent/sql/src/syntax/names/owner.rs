@@ -7,7 +7,7 @@ use super::walk::{Clause, Joined, Walker};
 use super::{BlockId, Owner, Source, TableId};
 use crate::token::Span;
 
-/// Derived tables inside of derived tables that are looked into for a column.
+/// How many levels of nested derived tables are searched for a column.
 const DEPTH_MAX: u32 = 50;
 
 impl Walker<'_> {
@@ -23,7 +23,7 @@ impl Walker<'_> {
         }
     }
 
-    /// Counts names that are compared. Where none is left, no answer counts.
+    /// Deducts from the budget of name comparisons. Once that is used up, every column's owner is unknown.
     fn spend(&self, comparisons: usize) {
         let left = self.comparisons.get().saturating_sub(comparisons);
         self.comparisons.set(left);
@@ -54,7 +54,7 @@ impl Walker<'_> {
                 Clause::Group | Clause::Having if at == block => self.item(at, &name),
                 _ => None,
             };
-            // A column of the list that keeps its name is the same column.
+            // A select item that is a plain column of this name is the same column, so it causes no ambiguity.
             let may_be_item = item.is_some_and(|item| self.tree.kind(item) != NodeKind::Column);
             let tables = 0..self.names.block(at).tables.len();
             if let Some(table) = self.merged(at, tables, &name) {
@@ -68,7 +68,7 @@ impl Walker<'_> {
             match (&has[..], &may_have[..]) {
                 ([_], _) if clause == Clause::Having && may_be_item => return Owner::Unknown,
                 ([table], _) => return Owner::Table(*table),
-                // Where nothing else is left, it is the one.
+                // No other table or select item could have the column, so this table must.
                 ([], [table]) if outer.is_none() && !may_be_item => return Owner::Table(*table),
                 ([], []) => {}
                 _ => return Owner::Unknown,
@@ -94,8 +94,7 @@ impl Walker<'_> {
         (has, may_have)
     }
 
-    /// The table that a column of several tables is taken from, because USING makes it one. Looks at the joins of some tables
-    /// of the block.
+    /// The table that supplies a column that USING merges from several tables. Only the joins in `within` count.
     fn merged(&self, block: BlockId, within: Range<usize>, column: &[u8]) -> Option<TableId> {
         if self.comparisons.get() == 0 {
             return None;
@@ -123,7 +122,7 @@ impl Walker<'_> {
         joins.filter(move |it| within.start <= it.left.start && it.right.end <= within.end)
     }
 
-    /// The one of these tables that must have the column, because one of them has.
+    /// Which of these tables supplies the column, given that one of them has it. `None` if that is not certain.
     pub fn only_owner(
         &self,
         block: BlockId,
@@ -137,7 +136,7 @@ impl Walker<'_> {
         if let Some(table) = self.merged(block, within.clone(), column) {
             return Some(table);
         }
-        // It may take the column from a later table than the first that has it.
+        // A NATURAL RIGHT JOIN may take the column from a later table than the first that has it.
         let mut joins = self.joins_within(block, within);
         if joins.any(|it| it.kind == JoinKind::NaturalRight) {
             return None;
@@ -156,7 +155,7 @@ impl Walker<'_> {
         }
     }
 
-    /// The table that one or two names mean, from the inside out.
+    /// Resolves `table` or `schema.table`, searching from the innermost block outwards.
     pub fn table_named(&self, names: &[NodeId], block: BlockId) -> Option<TableId> {
         let (name, schema) = match names {
             [name] => (*name, None),
@@ -179,7 +178,7 @@ impl Walker<'_> {
                     continue;
                 }
                 if its_name == name {
-                    // Some servers take both for one name, and others do not.
+                    // If another table's name differs only in case, the result depends on the server, so it is unknown.
                     return unlike.is_none().then_some(*table);
                 }
                 unlike = unlike.or(Some(*table));
@@ -189,14 +188,14 @@ impl Walker<'_> {
         unlike
     }
 
-    /// The name that columns use, and the schema that may stand before it.
+    /// The schema and the name or alias by which columns refer to a table.
     fn name_of(&self, table: TableId) -> (Option<Span>, Span) {
         let table = self.names.table(table);
         match (table.alias, table.source) {
             (Some(alias), _) => (None, alias),
             (None, Source::Stored { schema, name }) => (schema, name),
             (None, Source::Unclear { name }) => (None, name),
-            // A table of WITH under its own name.
+            // A WITH table that is used without an alias.
             _ => {
                 let name = self.first_child(table.node);
                 (None, name.map_or(Span::default(), |id| self.tree.span(id)))
@@ -226,7 +225,7 @@ impl Walker<'_> {
                 self.selects(first?, column, depth + 1)
             }
             Source::Function | Source::Unclear { .. } => None,
-            // Without names of their own its columns need its alias.
+            // Without a column list, the new row's columns can be named only with its alias.
             Source::NewRow => {
                 let row = self.names.table(table).node;
                 let columns = self.tree.child(row, |kind| kind == NodeKind::Columns);
@@ -241,7 +240,7 @@ impl Walker<'_> {
         self.are_same(&self.tree.span(name).name_of(self.sql), text)
     }
 
-    /// Servers know upper and lower case of all letters. Where that might matter the answer is no, and in doubt.
+    /// Compares names, ignoring ASCII case. Sets `doubt` if only non-ASCII letters differ; MySQL ignores their case.
     fn are_same(&self, one: &[u8], other: &[u8]) -> bool {
         if one.eq_ignore_ascii_case(other) {
             return true;
@@ -255,7 +254,7 @@ impl Walker<'_> {
         false
     }
 
-    /// Whether a column of such a name comes out of a block.
+    /// Whether a block's result has a column with this name. `None` if that is unknown.
     fn selects(&self, block: BlockId, column: &[u8], depth: u32) -> Option<bool> {
         if depth > DEPTH_MAX {
             return None;
@@ -294,7 +293,7 @@ impl Walker<'_> {
         found
     }
 
-    /// The item of a SELECT list that has a name: its alias, that of its column, or its text.
+    /// The SELECT item that has this name as its alias, its column name or its text.
     fn item(&self, block: BlockId, name: &[u8]) -> Option<NodeId> {
         let node = self.names.block(block).node;
         let list = self.tree.child(node, |kind| kind == NodeKind::SelectList)?;

@@ -13,19 +13,19 @@ use super::{
 };
 use crate::token::Span;
 
-/// Where an expression stands, for the columns of the SELECT list that it may name.
+/// The clause that an expression is in, which decides whether its names may refer to the SELECT list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Clause {
     Any,
-    /// The list comes before the tables.
+    /// ORDER BY: names resolve to the SELECT list first, then to the tables.
     Order,
-    /// The tables come before the list.
+    /// GROUP BY: names resolve to the tables first, then to the SELECT list.
     Group,
-    /// What is grouped comes before the list, the list before the tables.
+    /// HAVING: names resolve to the grouped columns first, then to the SELECT list, then to the tables.
     Having,
 }
 
-/// A join whose tables are known: those of its sides follow each other in the block.
+/// A join, with its two sides as adjacent ranges of the block's tables.
 #[derive(Debug, Clone)]
 pub(super) struct Joined {
     pub node: NodeId,
@@ -46,17 +46,17 @@ pub(super) struct Walker<'a> {
     pub sql: &'a [u8],
     pub known: &'a dyn Columns,
     pub names: Names,
-    /// Of each block.
+    /// The joins of each block.
     pub joins: Vec<Vec<Joined>>,
-    /// Those that can be named where the walk is, by their names in lower case, the nearest last.
+    /// The WITH tables in scope, by lowercase name, with the innermost definition last.
     commons: BTreeMap<Vec<u8>, Vec<Common>>,
-    /// Names that may still be compared.
+    /// The remaining budget of name comparisons.
     pub comparisons: Cell<usize>,
-    /// Two names that were compared may be one for a server.
+    /// Set if two names compared as different, but a server might treat them as equal.
     pub doubt: Cell<bool>,
 }
 
-/// Enough for hundreds of columns in statements that people write. What is left without an answer beyond it is unknown.
+/// The budget of name comparisons, enough for hundreds of columns. Columns not resolved within it are unknown.
 const COMPARISONS_MAX: usize = 200_000;
 
 impl<'a> Walker<'a> {
@@ -112,7 +112,7 @@ impl<'a> Walker<'a> {
         BlockId(self.names.blocks.len() - 1)
     }
 
-    /// Returns the first block of the query, whose list names the columns.
+    /// Walks a query. Returns its first block, whose select list names the columns.
     fn query(&mut self, query: NodeId, outer: Option<BlockId>) -> Option<BlockId> {
         let mut defined = Vec::new();
         let mut first = None;
@@ -159,7 +159,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Returns the names that it defines.
+    /// Walks a WITH clause, and returns the names that it defines.
     fn with(&mut self, with: NodeId, recursive: bool, outer: Option<BlockId>) -> Vec<Vec<u8>> {
         let mut defined = Vec::new();
         for definition in self.tree.children(with) {
@@ -184,7 +184,7 @@ impl<'a> Walker<'a> {
         defined
     }
 
-    /// The query in the Subquery child of a node.
+    /// Walks the query in a node's Subquery child.
     fn subquery_of(&mut self, id: NodeId, outer: Option<BlockId>) -> Option<BlockId> {
         let subquery = self.child(id, NodeKind::Subquery)?;
         let query = self.first_child(subquery)?;
@@ -209,7 +209,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// SELECT, VALUES or TABLE.
+    /// Walks a SELECT, VALUES or TABLE, and returns its new block.
     fn select(&mut self, select: NodeId, query: NodeId, outer: Option<BlockId>) -> BlockId {
         let block = self.add_block(select, query, outer);
         if self.tree.kind(select) == NodeKind::Table {
@@ -230,7 +230,7 @@ impl<'a> Walker<'a> {
         block
     }
 
-    /// The tables of a block, then the conditions of their joins.
+    /// Walks the tables of a block, then the conditions of their joins.
     fn from(&mut self, parent: NodeId, block: BlockId) {
         let Some(from) = self.child(parent, NodeKind::From) else {
             return;
@@ -253,7 +253,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// All that AND connects below a node.
+    /// Collects the top-level AND terms below a node as conditions.
     fn conditions(&mut self, id: NodeId, block: BlockId, place: ConditionPlace) {
         for child in self.tree.children(id) {
             let node = self.tree.bare(child);
@@ -266,7 +266,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// Adds what one item of FROM consists of.
+    /// Adds the tables and joins of one item of FROM.
     fn table(&mut self, id: NodeId, block: BlockId) {
         let outer = self.names.block(block).outer;
         let source = match self.tree.kind(id) {
@@ -278,7 +278,7 @@ impl<'a> Walker<'a> {
                 return;
             }
             NodeKind::Derived { lateral } => {
-                // A lateral one sees the tables before it, the others only what is around the whole block.
+                // A LATERAL derived table sees the tables before it. Other derived tables see only the outer blocks.
                 let outer = if lateral { Some(block) } else { outer };
                 Source::Query {
                     definition: id,
@@ -414,7 +414,7 @@ impl<'a> Walker<'a> {
         for part in self.tree.children(insert) {
             match self.tree.kind(part) {
                 NodeKind::Table | NodeKind::RowAlias => {}
-                // The columns of its tables can be named behind ON DUPLICATE KEY UPDATE.
+                // ON DUPLICATE KEY UPDATE may refer to the columns of this query's tables.
                 NodeKind::Query => {
                     let selected = self.query(part, None);
                     self.names.blocks[block.0].outer = selected;
@@ -438,7 +438,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// A column that can only be one of the table that rows are inserted into.
+    /// Records a column that can only belong to the INSERT's target table.
     fn target_column(&mut self, column: Option<NodeId>, block: BlockId) {
         let target = self.names.block(block).tables.first();
         if let (Some(node), Some(target)) = (column, target) {
@@ -447,13 +447,13 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// UPDATE and DELETE.
+    /// Walks an UPDATE or a DELETE.
     fn change(&mut self, root: NodeId) {
         let with = self.tree.children(root).next();
         if let Some(with) = with
             && let NodeKind::With { recursive } = self.tree.kind(with)
         {
-            // They stay known: nothing stands outside of the statement.
+            // The WITH tables stay in scope until the end of the statement.
             self.with(with, recursive, None);
         }
         let block = self.add_block(root, root, None);
@@ -477,7 +477,7 @@ impl<'a> Walker<'a> {
         }
     }
 
-    /// The tables of UPDATE by the columns that get values, that of DELETE if there is but one.
+    /// Marks the written tables: those with assigned columns in an UPDATE, or the table of a single-table DELETE.
     fn mark_changes(&mut self) {
         let root = self.tree.root();
         let assignments = match self.tree.kind(root) {

@@ -5,7 +5,7 @@ use super::server::{Server, ask_for_syntax};
 use crate::syntax::{Problem, SyntaxError};
 
 #[test]
-fn common_statements_are_taken() {
+fn common_statements_are_accepted() {
     let text = include_str!("../../../testdata/syntax/accepted.sql");
     let refused = differences(None, text);
     assert!(refused.is_empty(), "{}", refused.join("\n"));
@@ -17,9 +17,9 @@ pub fn check_common_statements(server: &Server) {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// The statement, and what is said of it.
+/// Each line of `refused.tsv` has a statement and its expected error.
 #[test]
-fn refusals_name_what_was_met() {
+fn a_syntax_error_names_the_offending_token() {
     super::check_lines("refused.tsv", |fields| match parse_in(fields[0], "") {
         Ok(_) => "taken".to_owned(),
         Err(error) => {
@@ -31,7 +31,7 @@ fn refusals_name_what_was_met() {
 
 #[test]
 #[ignore = "needs VT_SYNTAX_CORPUS: files of statements"]
-fn corpora_are_read_as_by_a_server() {
+fn the_parser_and_mysql_accept_the_same_corpus_statements() {
     let paths = std::env::var("VT_SYNTAX_CORPUS")
         .expect("set VT_SYNTAX_CORPUS to files of statements, separated by `:`");
     let server = Server::start();
@@ -43,7 +43,7 @@ fn corpora_are_read_as_by_a_server() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-/// Where the server says otherwise. Without a server: what the parser refuses.
+/// The statements on which the server and the parser disagree. Without a server, those that the parser refuses.
 fn differences(server: Option<&Server>, text: &str) -> Vec<String> {
     let is_query =
         |error: &Option<SyntaxError>| error.is_none_or(|error| error.problem != Problem::NoQuery);
@@ -70,7 +70,7 @@ fn differences(server: Option<&Server>, text: &str) -> Vec<String> {
     .collect()
 }
 
-/// Every statement without one of its words, or with one twice: most are wrong, and some are another statement.
+/// Checks every statement with one token removed or doubled. Most are then invalid; some are other valid statements.
 pub fn check_damaged_statements(server: &Server) {
     let mut texts = Vec::new();
     for sql in include_str!("../../../testdata/syntax/accepted.sql").lines() {
@@ -83,6 +83,6 @@ pub fn check_damaged_statements(server: &Server) {
     }
     let found = differences(Some(server), &texts.join("\n"));
     println!("{}", found.join("\n"));
-    // Types and formats of files are read loosely. The number may only fall.
+    // Types and file formats are parsed leniently, so some differ. This limit may only be lowered.
     assert!(found.len() <= 150, "{} differ", found.len());
 }

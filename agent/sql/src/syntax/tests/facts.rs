@@ -9,7 +9,7 @@ use super::parse_in;
 use super::server::{Server, answers};
 use crate::syntax::names::{ColumnName, Names, Source, Value};
 
-/// Every combination of a few values and NULL.
+/// SQL that fills the test tables with every combination of a few values and NULL.
 fn rows() -> String {
     let mut text = String::from("delete from t1; delete from t2; delete from t3;");
     for table in ["t1", "t2", "t3"] {
@@ -23,7 +23,7 @@ fn rows() -> String {
     text
 }
 
-/// Numbers in no order, the same in every run.
+/// A pseudo-random number generator with the same sequence in every run.
 struct Choices(u64);
 
 impl Choices {
@@ -100,7 +100,7 @@ impl Choices {
     }
 }
 
-/// The query once for each fact, with only the rows of the fact in its table.
+/// One variant of the query per fact, in which the fact's table has only the rows that satisfy it.
 fn without_other_rows(sql: &str) -> Vec<String> {
     let known = known("t1(a, b) t2(b, c) t3(c, d)");
     let tree = parse_in(sql, "").unwrap();

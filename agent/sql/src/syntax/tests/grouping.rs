@@ -2,7 +2,7 @@
 
 use crate::syntax::{NodeId, NodeKind, Operator, Tree};
 
-/// Whether MySQL allows parentheses around such a node wherever it stands, and whether they say something.
+/// Whether parentheses around this kind of node are always valid in MySQL, and show its grouping.
 fn is_operation(kind: NodeKind) -> bool {
     matches!(
         kind,
@@ -25,7 +25,7 @@ fn is_chain(kind: NodeKind) -> bool {
     matches!(kind, NodeKind::Operator(_) | NodeKind::SetOperation { .. })
 }
 
-/// Writes the node with parentheses; all that is no child of a node is copied from the text.
+/// Prints the node with parentheses. The text between its children is copied from the SQL.
 pub fn grouped(tree: &Tree, sql: &str, id: NodeId) -> String {
     let span = tree.span(id);
     let kind = tree.kind(id);
@@ -50,7 +50,7 @@ pub fn grouped(tree: &Tree, sql: &str, id: NodeId) -> String {
     }
 }
 
-/// The mode, an expression, the same with parentheses. A server as judge says whether they are right.
+/// Each line has a `sql_mode`, an expression and its parenthesized form. Another test checks grouping against MySQL.
 #[test]
 fn operators_group_as_in_mysql() {
     super::check_lines("grouping.tsv", |fields| {
@@ -63,7 +63,7 @@ fn operators_group_as_in_mysql() {
 }
 
 #[test]
-fn chains_are_flat() {
+fn a_long_chain_of_one_operator_is_one_node() {
     let sql = format!("SELECT {}1", "a + ".repeat(10_000));
     let tree = super::parse_in(&sql, "").unwrap();
     let is_sum = |id: &NodeId| tree.kind(*id) == NodeKind::Operator(Operator::Add);

@@ -17,7 +17,7 @@ const MODES: [&str; 4] = [
     "PIPES_AS_CONCAT,HIGH_NOT_PRECEDENCE",
 ];
 
-/// Operators between two operands, and what may stand before and behind one.
+/// The infix operators. The prefix and postfix operators follow below.
 const INFIX: [&str; 33] = [
     "or",
     "||",
@@ -104,7 +104,7 @@ fn expressions() -> Vec<(String, String)> {
     MODES.iter().flat_map(in_mode).collect()
 }
 
-/// FROM clauses of up to four tables, with every number of conditions at every place.
+/// FROM clauses of up to four tables, with every number of conditions in every position.
 fn joins() -> Vec<String> {
     const JOINS: [&str; 5] = [
         "join",
@@ -158,7 +158,7 @@ pub fn check_operator_pairs(server: &Server) {
     }
 }
 
-/// Chains of three to six operands, always the same ones. VT_EXPRESSIONS says how many.
+/// Checks deterministically generated chains of three to six operands. VT_EXPRESSIONS sets how many.
 pub fn check_generated_expressions(server: &Server) {
     let count = std::env::var("VT_EXPRESSIONS").map_or(1_000, |it| it.parse().unwrap());
     let mut draws = 0_u64;
@@ -209,8 +209,7 @@ pub fn check_joins_and_unions(server: &Server) {
     );
 }
 
-/// Queries with the tables and columns in every order, without their tables before the columns. The alias of one of them may
-/// be the name of a column, too.
+/// Generates queries with unqualified columns, for all table and column combinations. `alias` may equal a column name.
 fn unqualified(alias: &str) -> Vec<String> {
     const TABLES: [&str; 8] = [
         "t1",
@@ -242,7 +241,7 @@ fn unqualified(alias: &str) -> Vec<String> {
     texts
 }
 
-/// The query with the table that we found before each column that has none.
+/// The query with each unqualified column qualified by the table that name resolution found.
 fn qualified(sql: &str, unknown: &mut usize) -> String {
     let known = known("t1(a, b) t2(b, c) t3(c, d)");
     let tree = parse_in(sql, "").unwrap();
@@ -271,7 +270,7 @@ fn qualified(sql: &str, unknown: &mut usize) -> String {
     text + &sql[at..]
 }
 
-/// A server prints the table of each column: it must be the same where we write it.
+/// Checks that name resolution finds the same table for each column as the server prints.
 pub fn check_tables_of_columns(server: &Server) {
     for alias in ["e", "b"] {
         compare_tables(server, unqualified(alias), alias == "e");
@@ -308,7 +307,7 @@ fn compare_tables(server: &Server, texts: Vec<String>, all_known: bool) {
     );
 }
 
-/// Asks for each query as it is and with parentheses around whatever our tree has as a group.
+/// Checks that the server reads each query the same with and without parentheses around the tree's groups.
 fn compare(server: &Server, queries: Vec<(String, String)>) {
     let group = |(sql_mode, sql): &(String, String)| {
         let tree = parse_in(sql, sql_mode);

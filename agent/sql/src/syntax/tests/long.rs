@@ -5,7 +5,7 @@ use crate::syntax::names::Names;
 
 const PARTS: usize = 50_000;
 
-/// What stands before the parts, one part, what stands between, another part, what ends it.
+/// Each form has a prefix, a repeated part, a middle, a second repeated part and a suffix.
 const FORMS: [[&str; 5]; 15] = [
     [
         "INSERT INTO t VALUES (1)",
@@ -73,7 +73,7 @@ const FORMS: [[&str; 5]; 15] = [
 ];
 
 #[test]
-fn long_statements_are_read_in_passing() {
+fn very_long_statements_do_not_take_quadratic_time() {
     for [start, part, middle, other, end] in FORMS {
         let sql = [
             start,

@@ -31,7 +31,7 @@ pub fn known(line: &str) -> KnownColumns<'_> {
 }
 
 #[test]
-fn names_mean_what_they_mean_to_mysql() {
+fn names_resolve_as_in_mysql() {
     super::check_file("names.case", |text| {
         let cases = text.split("\n\n").map(|case| {
             let given = case.split("\n----").next().unwrap_or_default().trim_end();
@@ -136,7 +136,7 @@ impl Described<'_> {
         format!("{}{source}{null}{changes}", self.name(table))
     }
 
-    /// The column, and the one that it is a copy of.
+    /// Describes a column, and the column that it is a copy of.
     fn column(&self, column: ColumnName) -> String {
         let show =
             |column: ColumnName| format!("{}.{}", self.name(column.table), self.text(column.name));
@@ -148,9 +148,9 @@ impl Described<'_> {
     }
 }
 
-/// Tables of tables, each named twice: without a bound the last would be looked for a billion times.
+/// Each WITH table joins the previous one twice. Without a limit, the search for a column would take a billion steps.
 #[test]
-fn tables_of_tables_are_not_followed_without_end() {
+fn name_resolution_through_nested_with_tables_is_bounded() {
     let mut sql = String::from("WITH t0 AS (SELECT * FROM s)");
     for index in 1..40 {
         let before = index - 1;

@@ -8,7 +8,7 @@ use vt_kit::Mysqld;
 
 use super::{corpus, facts, judge};
 
-/// What every question finds.
+/// The schema and tables that are created before each batch of queries.
 const SETUP: &str = "create database if not exists vitrail_syntax; use vitrail_syntax;
     create table if not exists t(a int, b int, c int, d int, e int);
     create table if not exists t1(a int, b int);
@@ -49,7 +49,7 @@ fn the_parser_agrees_with_mysql() {
     facts::check_facts(&server);
 }
 
-/// What the server says of each: its own form of the query, or the number of its error.
+/// For each query, the server's rewritten form from EXPLAIN, or its error number.
 pub fn ask_for_groups(server: &Server, queries: &[(String, String)]) -> Vec<String> {
     let questions = queries.iter().map(|(sql_mode, text)| {
         format!("set sql_mode = '{sql_mode}';\nexplain format=traditional {text};")
@@ -57,7 +57,7 @@ pub fn ask_for_groups(server: &Server, queries: &[(String, String)]) -> Vec<Stri
     ask(server, questions)
 }
 
-/// Whether the server's parser takes a statement. It does not run it.
+/// Whether the server's parser accepts each statement. The statements are only prepared, not run.
 pub fn ask_for_syntax<'a>(server: &Server, statements: impl Iterator<Item = &'a str>) -> Vec<bool> {
     let questions = statements.map(|statement| {
         let text = statement.replace('\\', "\\\\").replace('\'', "''");
@@ -67,7 +67,7 @@ pub fn ask_for_syntax<'a>(server: &Server, statements: impl Iterator<Item = &'a 
     answers.iter().map(|answer| answer != "1064").collect()
 }
 
-/// The note or the number of the error that each question leaves.
+/// The note or the error number that each query leaves in SHOW WARNINGS.
 fn ask(server: &Server, questions: impl Iterator<Item = String>) -> Vec<String> {
     let answers = answers(server, questions);
     let last = |answer: &String| {
@@ -81,7 +81,7 @@ fn ask(server: &Server, questions: impl Iterator<Item = String>) -> Vec<String> 
     answers.iter().map(last).collect()
 }
 
-/// All that the client prints for each question, warnings and errors at the end.
+/// The `mysql` client's output for each query, followed by its warnings and errors.
 pub fn answers(server: &Server, questions: impl Iterator<Item = String>) -> Vec<String> {
     let mut script = format!("{SETUP}\n");
     let questions: Vec<String> = questions.collect();

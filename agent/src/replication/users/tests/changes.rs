@@ -1,4 +1,4 @@
-//! A change of the internal passwords, step by step, on the server of another test.
+//! Tests each step of a change of the internal passwords. It reuses the server of another test.
 
 use super::*;
 use crate::{config::Password, mysqld::after_restore, replication::accounts as tablets};
@@ -23,7 +23,7 @@ async fn lets_in(socket: &Path, user: &str, password: &str) -> bool {
     login.is_ok()
 }
 
-/// Settles the accounts, and returns the generations of passwords that all of them accept. None accepts another.
+/// Updates the accounts, checks that they all accept the same password generations, and returns those.
 async fn step(tablet: &TestTablet, user: &[Account], file: &PasswordFile) -> Vec<&'static str> {
     let socket = tablet.layout().socket();
     let secrets = Secrets {
@@ -76,9 +76,9 @@ async fn let_replica_in(tablet: &TestTablet) {
     made.await.unwrap();
 }
 
-/// It leaves the passwords as they were.
+/// Runs the steps of a password change, and restores the original passwords at the end.
 pub(super) async fn passwords_change_in_steps(tablet: &TestTablet) {
-    // Its name is only similar to that of a tablet's account.
+    // This user's name only resembles that of a tablet's replication account (`vtr_...`).
     let reader = wanted(&[("vtrader", &[("shop", "read")])]);
     let writer = wanted(&[("vtrader", &[("shop", "read,write")])]);
     settle_all(tablet, &reader, &mut Prints::new()).await;
@@ -99,7 +99,7 @@ pub(super) async fn passwords_change_in_steps(tablet: &TestTablet) {
         ["second"]
     );
 
-    // A backup with two passwords is restored where both have been replaced.
+    // A backup with two passwords is restored on a host on which both have since been replaced.
     step(tablet, &writer, &file("second", Some("third"))).await;
     let conn = AdminConn::connect_within(&socket, "admin's second", PATIENCE).await;
     let mut conn = conn.unwrap();

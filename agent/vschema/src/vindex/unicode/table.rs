@@ -15,7 +15,7 @@ use std::path::Path;
 
 use super::{FLAG, fold};
 
-/// Lists of weights, one behind the other; what stands there already is used again.
+/// Concatenated lists of weights. A list that is already present is reused.
 #[derive(Default)]
 struct Lists(Vec<u32>);
 
@@ -79,7 +79,7 @@ fn contractions(text: &str, lists: &mut Lists) -> Vec<u8> {
 
 #[test]
 #[ignore = "needs VT_UNICODE_WEIGHTS: the folder of the weight tables"]
-fn the_files_say_what_the_tables_say() {
+fn the_weight_files_match_the_source_tables() {
     let folder = std::env::var_os("VT_UNICODE_WEIGHTS")
         .expect("set VT_UNICODE_WEIGHTS to the folder of the weight tables");
     let read = |name| std::fs::read_to_string(Path::new(&folder).join(name)).unwrap();
@@ -104,7 +104,7 @@ fn the_files_say_what_the_tables_say() {
     }
 }
 
-/// The bytes of weights, by the rule itself.
+/// The expected bytes for these weights, computed independently of the code under test.
 fn expected(weights: &str, grown: u32) -> Vec<u8> {
     let mut weights: Vec<u32> = match weights {
         "-" => return Vec::new(),

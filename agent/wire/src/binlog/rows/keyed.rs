@@ -7,10 +7,10 @@ use crate::binlog::{EVENT_HEADER_LENGTH, EventType, edit};
 use crate::reader::put_lenenc;
 use crate::{Malformed, PayloadReader};
 
-/// Optional fields of a table map: the key's columns, without and with the lengths of their prefixes.
+/// The optional table map fields that list the primary key's columns, without and with prefix lengths.
 const PRIMARY_KEY: u8 = 8;
 const PRIMARY_KEY_WITH_PREFIXES: u8 = 9;
-/// It ends its statement, checks no foreign keys, and has no extra data.
+/// A row event's flags and extra data: end of statement, no foreign key checks, and no extra data.
 const ROWS_HEADER: [u8; 4] = [3, 0, 2, 0];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -21,14 +21,14 @@ pub struct KeyedTable {
     body: Vec<u8>,
 }
 
-/// The stored values of the columns that an event has, by their numbers. `binlog_row_image` may leave some out.
+/// The stored values in a row image, by column number. `binlog_row_image` may omit some columns.
 pub type Row<'a> = BTreeMap<usize, Option<&'a [u8]>>;
 
 /// The change of one row.
 #[derive(Debug)]
 pub struct Change<'a> {
     pub old: Option<Row<'a>>,
-    /// It also has what `old` says of unchanged columns.
+    /// The new row, including the unchanged columns that only `old` has logged.
     pub new: Option<Row<'a>>,
 }
 
@@ -37,7 +37,7 @@ fn is_set(bits: &[u8], at: usize) -> bool {
 }
 
 impl KeyedTable {
-    /// None if the table map names no primary key.
+    /// Parses a table map. Returns `None` if it lists no primary key.
     pub fn parse(event: &[u8], has_checksum: bool) -> Result<Option<Self>, Malformed> {
         let mut reader = body(event, has_checksum)?;
         let (body, map) = (reader.rest().to_vec(), TableMap::read(&mut reader)?);
@@ -102,7 +102,7 @@ impl KeyedTable {
             .ok_or(Malformed("row without columns"))
     }
 
-    /// The row as an event has it, behind the list of its columns. It keeps the other columns of `before`, an earlier result.
+    /// Encodes a column bitmap and the row as in a row event. Missing columns come from `before`, an earlier result.
     #[must_use]
     pub fn encode(&self, row: &Row<'_>, before: &[u8]) -> Vec<u8> {
         let reader = &mut PayloadReader::new(before);
@@ -121,7 +121,7 @@ impl KeyedTable {
         bytes
     }
 
-    /// Whether both store their columns in the same way.
+    /// Whether both tables store their columns in the same format.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
         self.body[8..] == other.body[8..]
@@ -161,7 +161,7 @@ impl KeyedTable {
         Ok(changes)
     }
 
-    /// A DELETE and an INSERT of an encoded row, each behind its table map, with the time and server of the event `like`.
+    /// Builds a DELETE and an INSERT of an encoded row, each after its table map, with the time and server of `like`.
     #[must_use]
     pub fn replacement(&self, row: &[u8], like: &[u8], has_checksum: bool) -> [Vec<u8>; 4] {
         let count = self.map.sizes.len();

@@ -14,14 +14,14 @@ const ZSTD: u64 = 0;
 const UNCOMPRESSED: u64 = 255;
 const DAMAGED: Malformed = Malformed("compressed transaction that cannot be decompressed");
 
-/// Holds only one event at a time, because the transaction may be far larger than its compressed form.
+/// Decompresses one event at a time, because the transaction may be far larger than its compressed form.
 pub struct Payload<'a> {
     source: Box<dyn Read + 'a>,
     event: Vec<u8>,
 }
 
 impl<'a> Payload<'a> {
-    /// `None` for an event of another type.
+    /// Returns `None` if the event is not a compressed transaction.
     pub fn open(event: &'a [u8], has_checksum: bool) -> Result<Option<Self>, Malformed> {
         if EventHeader::parse(event)?.kind != EventType::TRANSACTION_PAYLOAD {
             return Ok(None);

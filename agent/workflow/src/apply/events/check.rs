@@ -1,4 +1,4 @@
-//! What one of the two primaries says about a move before it begins. It changes nothing.
+//! The checks that each of the two primaries runs before a move begins. They change nothing.
 
 use vt_backup::Server;
 use vt_proto::wire::{WorkflowCheckResult as Checked, WorkflowOrder};

@@ -1,4 +1,4 @@
-//! A move's own table on this server. It is replicated with the shards, so a new primary goes on from what it has.
+//! A move's control table on this server. It is replicated with the shards, so a new primary can resume the move.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use crate::frame::session::{Session, number};
 use crate::frame::state::state_schema;
 use crate::plan::table::{Name, literal, quoted};
 
-/// Every value goes in as it came out, and every statement commits by itself.
+/// Session settings under which values are copied unchanged and every statement autocommits.
 pub const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION', \
     autocommit = 1, completion_type = 0, transaction_isolation = 'REPEATABLE-READ', character_set_results = binary, lock_wait_timeout = 1, \
     max_execution_time = 0, sql_select_limit = 18446744073709551615, sql_big_selects = 1, sql_safe_updates = 0, sql_quote_show_create = 1, \
     information_schema_stats_expiry = 0, net_write_timeout = 86400, wait_timeout = 31536000";
 pub const IN_UTC: &str = "SET SESSION time_zone = '+00:00'";
-/// Generated columns and their indexes are computed in the session's zone. Replicas and most applications use this one.
+/// Selects the server's time zone, in which replicas and most applications compute generated columns and their indexes.
 pub const IN_SERVER_ZONE: &str = "SET SESSION time_zone = @@GLOBAL.time_zone";
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
-/// The last order to switch that this server has acted on.
+/// The key for the last switch order that this server has acted on.
 const ORDER: &str = "order";
-/// Counts those that have changed rows of the copy.
+/// The key for the number of transactions that have changed rows of the copy.
 const TRANSACTIONS: &str = "transactions";
-/// The server's `max_allowed_packet`, once a change has not fitted into it.
+/// The key for the server's `max_allowed_packet`, which is stored once a change has exceeded it.
 const PACKET_LIMIT: &str = "packet limit";
 
 pub struct Control {
@@ -38,7 +38,7 @@ fn table_of(job: &Job) -> Name {
     Name::new(&state_schema(job.workflow.id), "move")
 }
 
-/// The table of either server. None: it does not exist.
+/// Reads the control table on either server. Returns `None` if it does not exist.
 pub async fn read_values(
     session: &mut Session,
     job: &Job,
@@ -102,7 +102,7 @@ impl Control {
         self.values.is_empty()
     }
 
-    /// Changes with each attempt to switch, and with the rows of the copy.
+    /// A version that changes with each switch attempt and with each change to the copy's rows.
     pub fn version(&self) -> [u64; 2] {
         [ORDER, TRANSACTIONS].map(|it| self.get(it).map_or(0, number))
     }
@@ -111,7 +111,7 @@ impl Control {
         self.get(name)?.parse().ok()
     }
 
-    /// Within the open transaction, if there is one.
+    /// Stores a value in the control table, as part of the open transaction if there is one.
     pub async fn set(&mut self, name: &str, value: &impl ToString) -> Result<()> {
         let value = value.to_string();
         let sql = format!(
@@ -125,16 +125,16 @@ impl Control {
         Ok(())
     }
 
-    /// Begins a transaction with a row of this table, by which readers of the binary log know that it only copies.
+    /// Begins a transaction by writing to the control table, which marks it as a copy for readers of the binary log.
     pub async fn begin(&mut self) -> Result<()> {
         self.session.run("START TRANSACTION").await?;
         let count = self.get(TRANSACTIONS).map_or(0, number);
         self.set(TRANSACTIONS, &(count + 1)).await
     }
 
-    /// Fails unless the session can send a statement of this length. The next session then can.
+    /// Fails if a statement of this length exceeds `max_allowed_packet`, and makes the next session use a raised limit.
     pub async fn require_room(&mut self, length: usize) -> Result<()> {
-        // The command's own bytes count too.
+        // Allow for the command's own overhead.
         let length = length as u64 + 16;
         if length < self.packet_limit {
             return Ok(());
@@ -150,7 +150,7 @@ impl Control {
         ))
     }
 
-    /// Must come before any report that lets the coordinator switch.
+    /// Records the switch order. This must precede any report that lets the coordinator switch.
     pub async fn note_switch(&mut self, job: &Job) -> Result<()> {
         match self.get(ORDER).map(number) == Some(job.workflow.order) {
             true => Ok(()),

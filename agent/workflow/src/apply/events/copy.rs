@@ -31,7 +31,7 @@ const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 const DELETED_ROWS_MAX: u64 = 1_000;
 const CREATE_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// Under this name the control table has the position of a shard's finished copy.
+/// The control table key for the GTID position of a shard's finished copy.
 pub fn copied(schema: &str) -> String {
     format!("copied {schema}")
 }
@@ -47,7 +47,7 @@ pub fn copy_of(table: &Table, schema: &str, is_parked: bool) -> Table {
     }
 }
 
-/// A session at the giver.
+/// Opens a session on the giver, the primary that serves the shards.
 pub async fn open_source(process: &Process, job: &Job) -> Result<Session> {
     let server = process.peer_server(&process.peer.reader)?;
     let mut source = Session::with_settings(&server, SETTINGS).await?;
@@ -57,9 +57,9 @@ pub async fn open_source(process: &Process, job: &Job) -> Result<Session> {
     Ok(source)
 }
 
-/// Opens a snapshot in `reader`, and returns the transactions on these tables that it shows.
+/// Opens a snapshot in `reader`, and returns the GTID set that it reflects for these tables.
 ///
-/// MySQL tells no snapshot's position, so the tables are locked for a moment.
+/// MySQL does not report a snapshot's position, so the tables are locked briefly.
 pub async fn open_snapshot(
     reader: &mut Session,
     locker: &mut Session,
@@ -94,11 +94,11 @@ struct TableCopier<'a> {
     control: &'a mut Control,
     reader: Session,
     locker: Session,
-    /// When this session began, and the rows that were copied before.
+    /// When this copy run began, and how many rows had been copied before it.
     began: (Instant, u64),
 }
 
-/// False: an order has ended the copy.
+/// Copies the shards that are not copied yet. Returns false if a new order stopped the copy.
 pub async fn copy_shards(
     process: &mut Process,
     kind: &impl MoveKind,
@@ -152,7 +152,7 @@ impl TableCopier<'_> {
             .await?;
         self.create(schema, &tables).await?;
         if self.job.parks() {
-            // Foreign keys follow a rename.
+            // Park the tables only after creating them, because foreign keys follow a rename.
             self.control.session.park_open_tables(self.job).await?;
         }
         let position = open_snapshot(&mut self.reader, &mut self.locker, &tables).await?;
@@ -190,7 +190,8 @@ impl TableCopier<'_> {
             if self.are_equal(table, copy, &all).await? {
                 return Ok(true);
             }
-            // The servers' zones differ. In UTC the indexes of virtual columns would be wrong, which no comparison shows.
+            // Ordinary columns differ, so the servers' zones do. In UTC, virtual columns' indexes would be wrong
+            // undetectably.
             if !self.are_equal(table, copy, &given).await? {
                 break;
             }
@@ -220,7 +221,7 @@ impl TableCopier<'_> {
         self.control.session.run(&hold).await.map(drop)
     }
 
-    /// TRUNCATE would also reset the AUTO_INCREMENT counter.
+    /// Empties the table with DELETE in batches, because TRUNCATE would also reset the AUTO_INCREMENT counter.
     async fn empty(&mut self, copy: &Table) -> Result<bool> {
         let sql = format!("DELETE FROM {copy} LIMIT {DELETED_ROWS_MAX}");
         while self.wait_for_turn().await? {

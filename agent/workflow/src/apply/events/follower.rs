@@ -18,34 +18,34 @@ use crate::frame::session::Session;
 use crate::plan::replay::{Copied, Duty, Replay};
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// One event may have a gigabyte.
+/// The timeout for reading one event, which may be as large as a gigabyte.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
-/// Of one BINLOG statement, unless a single event is longer.
+/// The size limit of one BINLOG statement, unless a single event is larger.
 const STATEMENT_BYTES: usize = 1 << 20;
-/// One transaction here takes the changes of many, but its replicas must not wait long for it.
+/// How long source transactions are batched into one local transaction. A longer one would delay the replicas.
 const TRANSACTION_TIME: Duration = Duration::from_millis(200);
-/// While only other schemas change, the position is stored so often.
+/// How often the position is stored while only other schemas change.
 const IDLE_SAVE_PERIOD: Duration = Duration::from_secs(10);
 /// MySQL's XAER_NOTA.
 const UNKNOWN_XID: u16 = 1397;
-/// A row is missing or is there already, or a foreign key refuses it.
+/// The errors for a missing row, a duplicate row and foreign key violations.
 const DIFFERENT_ROWS: [u16; 4] = [1032, 1062, 1451, 1452];
 
 pub struct Follower {
     pub source: Session,
     log: BinlogStream,
     pub replay: Replay,
-    /// What the giver is known to have committed. Its binary log may have more, which a failover can take back.
+    /// The GTIDs that the giver is known to have committed. Its binary log may have more, which a failover can undo.
     committed: GtidSet,
     position_name: String,
     is_in_transaction: bool,
     saved: Instant,
     pub are_parked: bool,
-    /// A second session here, while prepared transactions are left that a clone has brought along.
+    /// A second local session, open while prepared XA transactions that came with the clone remain.
     pub inheritance: Option<Session>,
 }
 
-/// Under this name the control table has the position of the present round.
+/// The control table key for the GTID position of the current round.
 pub fn position_name(job: &Job) -> String {
     format!("position {}", job.round())
 }
@@ -103,7 +103,7 @@ impl Follower {
         })
     }
 
-    /// Applies changes for a moment, and commits them. True once all of `wanted` are applied, and none behind them.
+    /// Applies and commits one batch of changes. Returns true once all of `wanted` are applied, and no later ones.
     pub async fn apply(&mut self, control: &mut Control, wanted: &GtidSet) -> Result<bool> {
         self.committed = self.committed.union(wanted);
         let began = Instant::now();
@@ -120,7 +120,7 @@ impl Follower {
                 Duty::None => {}
                 Duty::Describe => {
                     run_events(control, event).await?;
-                    // The description makes the session wait for the source's GTID, but this server gives its own.
+                    // A format description makes the session expect the source's GTIDs; this server assigns its own.
                     control.session.run("SET GTID_NEXT = 'AUTOMATIC'").await?;
                 }
                 Duty::Confirm(gtid) => self.confirm(&gtid).await?,
@@ -149,9 +149,9 @@ impl Follower {
         }
     }
 
-    /// If the position is not stored afterwards, it runs again and finds nothing.
+    /// Ends an XA transaction that came with the clone. Repeating this after a crash is harmless.
     async fn end_inherited(&mut self, sql: &str) -> Result<()> {
-        // Changes that wait here came earlier, but cannot concern its rows, which it has kept locked.
+        // Pending changes came earlier, but cannot touch this transaction's rows, which it has kept locked.
         let Some(session) = &mut self.inheritance else {
             return Ok(());
         };

@@ -18,11 +18,11 @@ use crate::frame::blockers::{blocked_by, blockers_query, kill};
 use crate::frame::process::Process;
 use crate::frame::{session::Session, state::state_schema};
 
-/// Closing a schema waits for its own commit, so several run at once.
+/// How many sessions close schemas in parallel. Closing each schema waits for its own commit.
 const SESSIONS_MAX: usize = 8;
-/// Routers get the order to hold statements at about the same time.
+/// The time for routers to start holding statements. They get their order at about the same time.
 const HOLD_TIME: Duration = Duration::from_millis(10);
-/// Open transactions get so long to end, and so long if the switch may kill them.
+/// How long open transactions get to finish: normally, and if the switch is allowed to kill them.
 const DRAIN_TIME: Duration = Duration::from_millis(600);
 const DRAIN_TIME_FORCED: Duration = Duration::from_millis(200);
 const DRAIN_POLL: Duration = Duration::from_millis(3);
@@ -72,9 +72,9 @@ pub async fn give(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> 
     }
 }
 
-/// Closes the shards, or says who prevents that.
+/// Closes the shards for writes, or returns a description of the sessions that prevent it.
 ///
-/// It first waits until nobody uses them. Otherwise a transaction could find its second shard closed while it holds its first.
+/// It first waits until no session uses them. Otherwise a transaction could hold one shard and find the next closed.
 async fn close(
     kind: &impl MoveKind,
     helper: &mut Session,

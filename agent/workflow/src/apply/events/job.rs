@@ -52,16 +52,16 @@ pub trait MoveKind {
 pub struct Job {
     pub workflow: Workflow,
     pub moved: Move,
-    /// On this server.
+    /// The schemas of the move on this server.
     pub schemas: Vec<String>,
-    /// The same on the other server. They differ if tables move between keyspaces.
+    /// The corresponding schemas on the other server. They differ if tables move between keyspaces.
     pub peer_schemas: Vec<String>,
     pub is_giver: bool,
     pub case: NameCase,
 }
 
 impl Job {
-    /// Its schemas and tables are spelled as the server stores and logs them.
+    /// Builds the job from an order, with schema and table names spelled as the server stores and logs them.
     pub fn of(order: &WorkflowOrder, case: NameCase) -> Result<Self> {
         let workflow = workflow_of(order)?;
         let moved = workflow.as_move().cloned();
@@ -91,7 +91,7 @@ impl Job {
         })
     }
 
-    /// Each schema here with its counterpart.
+    /// Pairs each local schema with its counterpart on the other server.
     pub fn pairs(&self) -> Vec<(String, String)> {
         self.schemas
             .iter()
@@ -100,18 +100,18 @@ impl Job {
             .collect()
     }
 
-    /// Whether something could write to the taker's tables by their names: a router that has missed a switch, or a stored
-    /// program of the keyspace to which tables move.
+    /// Whether the taker's tables must be parked (renamed), because something could write to them: a router that missed
+    /// a switch, or a stored program in the keyspace to which tables move.
     pub fn parks(&self) -> bool {
         self.round() > 0 || self.tables().is_some()
     }
 
-    /// None: all of its schemas.
+    /// The tables that move, or `None` if whole schemas move.
     pub fn tables(&self) -> Option<&[String]> {
         (!self.moved.is_of_shards()).then_some(&self.moved.tables)
     }
 
-    /// A condition that this column names a table that moves.
+    /// An SQL condition that is true if `column` names a table that moves.
     pub fn has_table(&self, column: &str) -> String {
         match self.tables() {
             None | Some([]) => "TRUE".to_owned(),
@@ -119,7 +119,7 @@ impl Job {
         }
     }
 
-    /// Counts the switches. Each begins a new round, in the other direction.
+    /// The number of switches so far. Each begins a new round, which copies in the other direction.
     pub fn round(&self) -> usize {
         self.workflow.switches.len()
     }
@@ -132,12 +132,12 @@ impl Job {
         self.workflow.phase == Phase::Cleaning
     }
 
-    /// The taker is a clone that has never served: all that it has came from the giver.
+    /// Whether the taker is a clone that has never served, so that all its data came from the giver.
     pub fn is_fresh_clone(&self) -> bool {
         self.moved.method == Method::Clone && self.round() == 0
     }
 
-    /// The giver's transactions that the taker has without copying rows.
+    /// The giver's transactions that the taker already has, from a clone or an earlier switch, without copying rows.
     pub fn inherited(&self) -> Option<GtidSet> {
         match self.workflow.switches.last() {
             Some(switch) => switch.opened_at.parse().ok(),
@@ -147,7 +147,7 @@ impl Job {
         }
     }
 
-    /// The newest order. From now on the report is about it, and says nothing that was found under another.
+    /// Takes the newest order, and clears the parts of the report that belonged to an earlier one.
     pub fn take(process: &mut Process, case: NameCase) -> Result<Self> {
         let (order, is_new) = process.take_order();
         if is_new {
@@ -165,7 +165,7 @@ impl Job {
         Self::of(&order, case)
     }
 
-    /// Takes over a newer order. False: the present work must end for it.
+    /// Switches `job` to a newer order, if there is one. Returns false if the current work must stop.
     pub fn renew(&mut self, process: &mut Process) -> Result<bool> {
         if !process.has_new_order() {
             return Ok(true);

@@ -7,16 +7,16 @@ use vt_backup::Server;
 use crate::error::Result;
 use crate::frame::session::Session;
 
-/// Just below MySQL's maximum, so that it can be told from an operator's value after a crash.
+/// The raised limit: just below MySQL's maximum, to distinguish it from an operator's value after a crash.
 pub const RAISED_LIMIT: u64 = (1 << 30) - 1024;
 
-/// Returns the server's own limit. Until this session ends, no other move changes it.
+/// Returns the server's `max_allowed_packet`, and takes a lock so that no other move changes it during this session.
 pub async fn usual_limit(session: &mut Session) -> Result<u64> {
     session.claim("vitrail$max_allowed_packet").await?;
     session.number("SELECT @@GLOBAL.max_allowed_packet").await
 }
 
-/// A session with the raised limit. `noted` is an earlier result of [`usual_limit`].
+/// Opens a session with the raised limit. `noted` is an earlier result of [`usual_limit`].
 pub async fn open_session(server: &Server, settings: &str, noted: u64) -> Result<Session> {
     let mut helper = Session::with_settings(server, settings).await?;
     let usual = match usual_limit(&mut helper).await? {

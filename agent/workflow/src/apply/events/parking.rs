@@ -14,11 +14,11 @@ use crate::frame::process::Process;
 use crate::frame::session::Session;
 use crate::plan::table::list;
 
-/// What renaming one table takes on an idle machine.
+/// The time that renaming one table takes on an idle machine.
 pub const RENAME_MS: u64 = 7;
 const NAME_LENGTH_MAX: usize = 64;
 
-/// Why the tables could not be parked. MySQL also renames the constraints whose names look generated.
+/// Lists the names that would prevent parking the tables. MySQL also renames constraints with generated-looking names.
 pub async fn name_problems(session: &mut Session, job: &Job) -> Result<Vec<String>> {
     let moves = format!(
         "table_schema IN ({}) AND {}",
@@ -60,9 +60,9 @@ pub async fn rename_ms(session: &mut Session, job: &Job) -> Result<u64> {
     Ok(count * RENAME_MS)
 }
 
-/// Waits for the next order, and meanwhile parks the shards that a switch has left behind.
+/// Waits for the next order, and meanwhile parks the old shards that a switch has left behind.
 ///
-/// They must be writable for that moment, so routers first get the time to show that they have missed the switch.
+/// Parking makes them briefly writable, so it first waits to see whether any router has missed the switch.
 pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Result<()> {
     let mut is_parked = job.round() == 0 || job.tables().is_some() || job.workflow.error.is_some();
     while timeout(
@@ -72,7 +72,7 @@ pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Re
     .await
     .is_err()
     {
-        // The verification reads the tables by their present names, and reports those.
+        // Do not park during verification, which reads and reports the tables by their current names.
         if !is_parked && status_at_giver(process, job).await? < SwitchVerification::Running {
             is_parked = park_old_copy(session, job).await?;
         }
@@ -80,7 +80,7 @@ pub async fn rest(process: &mut Process, job: &Job, session: &mut Session) -> Re
     Ok(())
 }
 
-/// False while somebody reads it.
+/// Parks the old copy. Returns false if a session is still reading it.
 async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
     let (id, schemas) = (job.workflow.id, list(&job.schemas));
     let readers = format!(
@@ -92,7 +92,7 @@ async fn park_old_copy(session: &mut Session, job: &Job) -> Result<bool> {
             .await?
             .into_iter()
             .map(|it| it.name);
-        // A router that missed its counters would create new ones.
+        // The counter table is not parked, because a router that could not find it would create new counters.
         let open = Vec::from_iter(
             names.filter(|it| !it.starts_with(PARKED_PREFIX) && it != COUNTER_TABLE),
         );

@@ -11,7 +11,7 @@ const PROGRAMS: &str = "SELECT LOWER(routine_type), routine_schema, routine_name
     UNION ALL SELECT 'trigger', trigger_schema, trigger_name, action_statement, sql_mode FROM information_schema.triggers \
     UNION ALL SELECT 'event', event_schema, event_name, event_definition, sql_mode FROM information_schema.events";
 
-/// What a program names in this schema, in lower case. Strings count too, because they may be prepared.
+/// The lower-case names of the objects in `schema` that a program refers to. Strings count, as they may be prepared.
 fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> Vec<String> {
     let items = Vec::from_iter(Cursor::new(sql, 0, options));
     let words = Words { sql, items: &items };
@@ -21,7 +21,7 @@ fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> 
     let (qualifiers, others): (Vec<_>, Vec<_>) = (0..items.len())
         .filter(is_schema)
         .partition(|at| words.symbol(at + 1) == b'.');
-    // Otherwise it may be a table or an alias before its column, or the end of a sentence.
+    // Without such evidence, the word may be a table or alias that qualifies a column, or the end of a sentence.
     let is_sure = |at: &usize| {
         others.is_empty() && !is_string
             || words.is_any(at.saturating_sub(1), "FROM JOIN INTO UPDATE TABLE CALL")
@@ -47,7 +47,7 @@ fn named_in(sql: &[u8], options: &LexOptions, schema: &str, is_string: bool) -> 
     names
 }
 
-/// On the giver such a program would fail after the switch. On the taker it could use the copy before that.
+/// Reports such stored programs: on the giver they would fail after the switch, on the taker use the copy before it.
 pub async fn check_programs(session: &mut Session, job: &Job, checked: &mut Checked) -> Result<()> {
     let mut staying = session.user_schemas().await?;
     staying.retain(|it| !job.schemas.contains(it));
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_is_told_from_a_table_of_the_same_name() {
+    fn a_schema_is_distinguished_from_a_table_of_the_same_name() {
         for (body, expected) in [
             ("BEGIN DO 0; SELECT n FROM t, `Stock` . Item; END", "item"),
             ("SELECT stock.n FROM stock.stock", "stock"),

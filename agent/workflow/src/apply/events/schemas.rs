@@ -1,4 +1,4 @@
-//! Questions about whole schemas, and the statements that protect and drop them.
+//! Queries about whole schemas, and the statements that make them read-only and drop them.
 
 use vt_backup::tables::Table;
 use vt_planner::sharding::COUNTER_COLUMNS;
@@ -14,11 +14,11 @@ use crate::plan::{
 
 /// MySQL's ER_SCHEMA_READ_ONLY.
 const SCHEMA_READ_ONLY: u16 = 3989;
-/// A router that has missed the switch shows itself within so long, if its applications write.
+/// A router that has missed the switch causes failed writes within this time, if its applications write.
 pub const QUIET_SECONDS: u32 = 3;
 
 impl Session {
-    /// Also the router's own table of counters.
+    /// Lists a schema's base tables, including the router's counter table.
     pub async fn all_tables(&mut self, schema: &str) -> Result<Vec<Table>> {
         let sql = format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_type = 'BASE TABLE' ORDER BY 1",
@@ -31,14 +31,14 @@ impl Session {
         Ok(self.column(&sql).await?.into_iter().map(table).collect())
     }
 
-    /// Those of this schema that move.
+    /// Lists the tables of this schema that move.
     pub async fn moving_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
         let mut tables = self.all_tables(schema).await?;
         tables.retain(|it| job.tables().is_none_or(|names| names.contains(&it.name)));
         Ok(tables)
     }
 
-    /// The same at the giver, which may not have opened them again after a failed switch.
+    /// Like `moving_tables`, but on the giver. Fails if it has not reopened the tables after a failed switch.
     pub async fn served_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
         let tables = self.moving_tables(job, schema).await?;
         let is_closed = tables.iter().any(|it| it.name.starts_with(PARKED_PREFIX))
@@ -51,7 +51,7 @@ impl Session {
         }
     }
 
-    /// Gives tables the names that no router knows, or their own names again, in one statement.
+    /// Renames tables to their parked names, which no router knows, or back, in one statement.
     pub async fn name_tables(
         &mut self,
         id: u64,
@@ -68,8 +68,8 @@ impl Session {
         renamed
     }
 
-    /// MySQL cannot do both at once, so a router that has missed the switch can write in between. Then the copy becomes
-    /// read-only again, and the workflow stops and keeps it. False: it had no tables that READ ONLY protected.
+    /// Clears READ ONLY and locks the tables. MySQL cannot do both at once; if a stale router writes in between, the
+    /// copy is made read-only again and kept, and the workflow stops. Returns false if READ ONLY protected no tables.
     async fn unprotect_and_lock(&mut self, id: u64, schema: &str) -> Result<bool> {
         let tables = self.all_tables(schema).await?;
         if tables.is_empty() || self.read_only_among(&[schema.to_owned()]).await?.is_empty() {
@@ -105,7 +105,7 @@ impl Session {
         )))
     }
 
-    /// The same in a schema that is writable. `mark` is the comment for readers of the binary log.
+    /// Like `name_tables`, for a writable schema. `mark` is the SQL comment for readers of the binary log.
     pub async fn rename_tables(
         &mut self,
         mark: &str,
@@ -172,7 +172,7 @@ impl Session {
         }
     }
 
-    /// All but those of MySQL and of the agents.
+    /// Lists all schemas except those of MySQL and of the agents.
     pub async fn user_schemas(&mut self) -> Result<Vec<String>> {
         self.column(
             "SELECT schema_name FROM information_schema.schemata \
@@ -181,7 +181,7 @@ impl Session {
         .await
     }
 
-    /// Estimates of rows and bytes.
+    /// Returns the estimated total rows and bytes of these schemas.
     pub async fn sizes(&mut self, schemas: &[String]) -> Result<(u64, u64)> {
         let sizes = super::usage::sizes(self).await?;
         let chosen = sizes.iter().filter(|it| schemas.contains(&it.schema));
@@ -198,7 +198,7 @@ impl Session {
         self.column(&sql).await
     }
 
-    /// It waits for every transaction that has used the schema, and is replicated like their writes.
+    /// Sets a schema's READ ONLY option. This waits for all transactions that have used the schema, and is replicated.
     pub async fn set_read_only(&mut self, id: u64, schema: &str, is_read_only: bool) -> Result<()> {
         let sql = format!(
             "ALTER SCHEMA {} READ ONLY = {}",
@@ -208,14 +208,14 @@ impl Session {
         self.ddl(id, &sql).await
     }
 
-    /// Makes the copy that a switch has left behind writable, for the moment until it is renamed or dropped.
+    /// Makes the old copy that a switch left behind writable, just before it is renamed or dropped.
     pub async fn unprotect(&mut self, id: u64, schema: &str) -> Result<()> {
         if self.read_only_among(&[schema.to_owned()]).await?.is_empty() {
             return Ok(());
         }
         match self.recent_refusals(schema).await? {
             0 => {
-                // Change streams learn from it that the shard has left, also on a router that has missed the switch.
+                // This comment tells change streams that the shard has moved, even on a router that missed the switch.
                 let mark = Mark::OldCopy {
                     schema: schema.to_owned(),
                 };
@@ -244,7 +244,7 @@ impl Session {
         let overflow =
             format!("SELECT COUNT(*) FROM {digests} WHERE digest IS NULL AND sum_errors > 0");
         if self.number(&overflow).await? > 0 {
-            // A full table does not say which statements have failed.
+            // The digest table has overflowed, so it no longer shows which statements failed.
             self.run(&format!("TRUNCATE TABLE {digests}")).await?;
             tokio::time::sleep(std::time::Duration::from_secs(QUIET_SECONDS.into())).await;
         }
@@ -254,7 +254,7 @@ impl Session {
                 literal(&quoted(name))
             )
         };
-        // The history forgets closed connections, and the digests have only so much room.
+        // Check both: the history omits closed connections, and the digest table has limited room.
         let sql = format!(
             "SELECT (SELECT COUNT(*) FROM performance_schema.events_statements_history WHERE mysql_errno = {SCHEMA_READ_ONLY} \
              AND timer_end + {QUIET_SECONDS}e12 > (SELECT MAX(timer_start) FROM performance_schema.events_statements_current)) \
@@ -272,7 +272,7 @@ impl Session {
         self.drop_schema(id, schema).await
     }
 
-    /// As XA statements name them.
+    /// Lists the XIDs of prepared transactions, in the syntax of XA statements.
     pub async fn prepared(&mut self) -> Result<Vec<String>> {
         let rows = self.texts::<4>("XA RECOVER CONVERT XID").await?;
         let xid = |[format, global_length, _, data]: [String; 4]| {

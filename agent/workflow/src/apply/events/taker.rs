@@ -24,12 +24,12 @@ use crate::frame::{
     verifier::Verifier,
 };
 
-/// Between two rounds of changes. Longer pauses mean fewer commits, and more to apply in a switch.
+/// The pause between batches of changes. Longer pauses mean fewer commits, but more to apply during a switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(50);
 const SWITCH_PAUSE: Duration = Duration::from_millis(3);
-/// The last request to compare that found the rows equal.
+/// The control table key for the last comparison request that found the rows equal.
 const COMPARED: &str = "compared";
-/// A clone has dropped the schemas that do not move.
+/// The control table key that records that a clone has dropped the schemas that do not move.
 const TRIMMED: &str = "trimmed";
 
 struct Taker<'a, K> {
@@ -38,7 +38,7 @@ struct Taker<'a, K> {
     job: Job,
     control: Control,
     follower: Follower,
-    /// Those that have other names, except during a switch.
+    /// The tables of each schema that are parked (renamed), except during a switch.
     tables: Vec<Vec<String>>,
     /// The version of `control` at the last snapshot.
     snapshot_at: [u64; 2],
@@ -58,7 +58,7 @@ pub async fn take(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> 
         control.session.park_open_tables(&job).await?;
     }
     let has_begun = control.get(&position_name(&job)).is_some();
-    // The copy that a switch has left behind costs nothing until somebody wants to go back.
+    // The old copy that a switch left behind is not kept current until somebody wants to switch back.
     let is_at_rest = job.round() > 0 && !has_begun && !job.workflow.switch_wanted;
     if !job.is_cleaning() && (is_at_rest || job.workflow.error.is_some()) {
         process.begin(Step::Preparing);
@@ -116,7 +116,7 @@ async fn clean(kind: &impl MoveKind, mut control: Control, job: &Job) -> Result<
     control.session.drop_state(job.workflow.id).await
 }
 
-/// Drops what a clone has beyond the shards that move.
+/// Drops the schemas of a clone that are not part of the move.
 async fn trim(session: &mut Session, job: &Job) -> Result<()> {
     for schema in session.user_schemas().await? {
         if !job.schemas.contains(&schema) && schema != state_schema(job.workflow.id) {
@@ -188,9 +188,9 @@ impl<K: MoveKind> Taker<'_, K> {
         }
     }
 
-    /// Any report may be the one after which the coordinator switches, and applications can write here before this process
-    /// hears of it. So a snapshot is opened only where no earlier report can have sufficed: at the first one of an
-    /// attempt, and after further rows.
+    /// Opens the verification snapshot. Any report may trigger the switch, and applications can then write here before
+    /// this process knows. So it is reopened only if no earlier report can have done that: at the start of an attempt,
+    /// and after more rows were applied.
     async fn renew_snapshot(&mut self) -> Result<()> {
         let version = self.control.version();
         if std::mem::replace(&mut self.snapshot_at, version) == version {
@@ -203,7 +203,7 @@ impl<K: MoveKind> Taker<'_, K> {
         verifier.snapshot.open_long_snapshot().await
     }
 
-    /// Takes the place of a verification that was interrupted.
+    /// Catches up and compares the rows, in place of a verification that was interrupted.
     async fn compare_again(mut self) -> Result<()> {
         self.name_tables(true).await?;
         let wanted = self.follower.source.executed().await?;
@@ -215,7 +215,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(())
     }
 
-    /// False: an order has ended the work.
+    /// Applies changes until all of `wanted` are applied. Returns false if a new order stopped the work.
     async fn catch_up(&mut self, wanted: &GtidSet, asked: Instant) -> Result<bool> {
         while !self.follower.apply(&mut self.control, wanted).await? {
             if !self.job.renew(self.process)? {
@@ -231,7 +231,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(true)
     }
 
-    /// Replicas that lack this position must not answer reads after the switch.
+    /// Reports the position at which the copy is complete. Replicas that lack it must not serve reads after the switch.
     async fn report_complete(&mut self, position: &mut Option<String>) -> Result<()> {
         if position.is_none() {
             *position = Some(self.control.session.executed().await?.to_string());
@@ -240,7 +240,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(())
     }
 
-    /// Follows until the giver has closed its copy, or the attempt is over. Both copies must not be open at once.
+    /// Applies changes until the giver has closed its copy or the switch attempt ends. Both must never be open at once.
     async fn await_last_change(&mut self) -> Result<bool> {
         while self.job.is_switching() {
             let is_closed = self
@@ -259,7 +259,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(true)
     }
 
-    /// A router that has missed the last switch would write to these tables, which are no longer read-only.
+    /// Parks or unparks the tables. They are writable, so a router that missed the last switch could write to them.
     async fn name_tables(&mut self, are_parked: bool) -> Result<()> {
         let (id, session) = (self.job.workflow.id, &mut self.control.session);
         for (schema, tables) in self.job.schemas.iter().zip(&self.tables) {
@@ -276,7 +276,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(())
     }
 
-    /// False while transactions are prepared here that the giver has not ended yet. They may lock any schema.
+    /// Trims a clone, or returns false while XA transactions cloned with it, which may lock any schema, are prepared.
     async fn end_inheritance(&mut self) -> Result<bool> {
         let Some(session) = &mut self.follower.inheritance else {
             return Ok(true);
@@ -293,7 +293,7 @@ impl<K: MoveKind> Taker<'_, K> {
         Ok(true)
     }
 
-    /// Compares each shard at one position of the giver. The copy stands still meanwhile. False: an order has ended the work.
+    /// Compares each shard at one position of the giver, pausing the copy. Returns false if a new order stopped it.
     async fn compare(&mut self) -> Result<bool> {
         let (request, mut reader) = (
             self.job.workflow.diff,

@@ -21,14 +21,14 @@ pub async fn sizes(session: &mut Session) -> Result<Vec<ShardUsage>> {
     Ok(session.texts(sql).await?.into_iter().map(usage).collect())
 }
 
-/// Remembers the counters of its last measurement.
+/// Measures schemas, and remembers the counters of its last measurement to compute rates.
 #[derive(Default)]
 pub struct Meter {
     last: Option<(Instant, BTreeMap<String, [u64; 2]>)>,
 }
 
 impl Meter {
-    /// The first call gives no rates.
+    /// Returns the size and load of each schema. The first call returns no rates.
     pub async fn measure(
         &mut self,
         server: &Server,

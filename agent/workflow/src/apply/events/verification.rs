@@ -24,7 +24,7 @@ use crate::plan::{
     verification::{Duty, Verdict, duty, status},
 };
 
-/// The name in the control table.
+/// The control table key for the result of the verification.
 const VERDICT: &str = "verdict";
 const PEER_POLL: Duration = Duration::from_millis(300);
 
@@ -42,7 +42,7 @@ impl Control {
     }
 }
 
-/// For the giver. Returns true when it may go on with its order, and false when there is a new one.
+/// Runs the giver's part of verification. Returns true if it may continue with its order, false if there is a new one.
 pub async fn verify(process: &mut Process, job: &Job, control: &mut Control) -> Result<bool> {
     while !process.has_new_order() {
         let stored = control.verdict();
@@ -103,7 +103,7 @@ pub async fn must_compare_again(
     }
 }
 
-/// Reads until the verdict is stored, the snapshot is lost, or there is a new order.
+/// Compares the snapshot with the old copy until the verdict is stored, the snapshot is lost, or a new order arrives.
 async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) -> Result<()> {
     process.begin(Step::Following);
     let (mut peer, mut remote) = (
@@ -141,7 +141,7 @@ async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) 
         Some(Ok(false)) => process.verifier = Some(verifier),
         Some(Err(error)) => log_interruption(job.workflow.id, &error),
         None => {
-            // The scan of a large table without a key would block the way back. The sessions may have ended already.
+            // Kill the scans, as one of a large keyless table would block switching back. The sessions may be gone.
             let [own, other] = connections.map(|it| format!("KILL {it}"));
             let _ = control.session.run(&own).await;
             let _ = peer.run(&other).await;
@@ -150,7 +150,7 @@ async fn read_snapshot(process: &mut Process, job: &Job, control: &mut Control) 
     Ok(())
 }
 
-/// False: there is a new order.
+/// Compares the tables range by range. Returns false if a new order arrived.
 async fn read_ranges(
     process: &mut Process,
     job: &Job,
@@ -170,7 +170,7 @@ async fn read_ranges(
     Ok(true)
 }
 
-/// From each table of the old copy to the table in use.
+/// Builds the flows from each table of the old copy to the table in use.
 async fn flows(job: &Job, own: &mut Session, remote: &mut Session) -> Result<Vec<Flow>> {
     let mut flows = Vec::new();
     for (schema, old_schema) in job.pairs() {

@@ -12,9 +12,9 @@ use crate::frame::session::BATCH_BYTES_MAX;
 use crate::plan::{changes::KeySet, key::RowKey};
 
 const MEMORY_MAX: usize = 16 << 20;
-/// What a key takes in memory besides its text.
+/// The bytes that a key takes in memory besides its text.
 const OVERHEAD: usize = 64;
-/// Bounds the statements for one batch.
+/// The maximum number of keys in a batch, which limits the size of its statements.
 const BATCH_KEYS_MAX: usize = 2_000;
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct ChangedKeys {
     directory: PathBuf,
     memory: BTreeSet<(usize, RowKey)>,
     bytes: usize,
-    /// A line for each key. It may repeat keys. The file has no name, so nothing is left of it after a crash.
+    /// The overflow file, with one key per line; keys may repeat. It is unnamed, so a crash leaves nothing behind.
     file: Option<File>,
 }
 
@@ -36,7 +36,7 @@ impl ChangedKeys {
         }
     }
 
-    /// Whether there are enough for one transaction.
+    /// Whether there are enough keys for one transaction.
     pub fn is_full(&self) -> bool {
         self.file.is_some() || self.memory.len() >= BATCH_KEYS_MAX
     }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_beyond_the_memory_limit_all_come_back_each_time() {
+    fn keys_spilled_to_a_file_are_all_returned_on_every_read() {
         let directory = tempfile::tempdir().unwrap();
         let mut keys = ChangedKeys::new(directory.path());
         let key = |number: usize| (number % 2, format!("_binary x'{number:0999}'"));

@@ -5,14 +5,14 @@ use crate::error::Result;
 use crate::frame::session::Session;
 use crate::plan::places::Places;
 
-/// It can be interrupted at any point and run again. The caller has seen that `switched` is the side in use.
+/// Can be interrupted at any point and run again. The caller must have checked that `switched` is the side in use.
 pub async fn clean(
     session: &mut Session,
     places: &Places,
     state: Option<State>,
     switched: bool,
 ) -> Result<()> {
-    // Without a state, schemas with the names of shards are not the workflow's.
+    // Without a stored state, the workflow has created nothing, so schemas named like its shards are not dropped.
     if let Some(state) = state {
         let cleaning = State {
             is_cleaning: true,
@@ -25,13 +25,13 @@ pub async fn clean(
     session.drop_state(places.id).await
 }
 
-/// Whole schemas are dropped, because the server rewrites DROP TABLE for the binary log and would remove its mark.
+/// Drops whole schemas, because the server rewrites DROP TABLE for the binary log and would lose the marker comment.
 pub async fn drop_copies(session: &mut Session, places: &Places, switched: bool) -> Result<()> {
     let mut schemas = [places.parked_old(), places.parked_new()].concat();
     if places.is_sharding() && !switched {
         schemas.extend_from_slice(&places.new_homes);
     }
-    // Somebody may have created something there by hand since the switch.
+    // An old schema is dropped only if it is empty: somebody may have created objects in it since the switch.
     for home in places.old_homes.chunks(1) {
         if places.is_sharding()
             && switched

@@ -20,11 +20,11 @@ use crate::plan::{
 };
 
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// The server may first have to search a large file for the position.
+/// The timeout for one binary log event. The server may first have to search a large file for the position.
 const EVENT_TIME_MAX: Duration = Duration::from_secs(300);
-/// The position is saved so often even if no row has changed, so that older binary logs can be purged.
+/// The position is saved at this interval even if no row has changed, so that older binary logs can be purged.
 const SAVE_PERIOD: Duration = Duration::from_secs(30);
-/// Small, because nothing is known yet of the size of a row.
+/// The first chunk is small, because the size of a row is not known yet.
 const FIRST_CHUNK_ROWS: u64 = 16;
 
 pub struct Copier {
@@ -35,15 +35,15 @@ pub struct Copier {
     pub state: State,
     pub progress: Vec<Progress>,
     pub changes: Changes<ChangedKeys>,
-    /// Every change that was committed before this has been copied.
+    /// Every change that was committed before this time has been copied.
     pub current_at: Option<Instant>,
-    /// The last step has left no change.
+    /// The last step copied all pending changes.
     pub is_current: bool,
-    /// Since when the copies have needed no change, as far as this session knows.
+    /// Since when the copies have been complete and no source row has changed, as far as this session knows.
     pub complete_since: Option<Instant>,
-    /// Since when they have had all rows.
+    /// Since when the copies have had all rows.
     pub filled_since: Option<Instant>,
-    /// For each flow, the fewest rows of a chunk.
+    /// For each flow, the minimum number of rows in a chunk.
     pub rows_min: Vec<u64>,
     pub chunk_rows: u64,
     log: BinlogStream,
@@ -100,7 +100,7 @@ impl Copier {
         })
     }
 
-    /// The flow whose first copy goes on next.
+    /// The first flow whose initial copy is not finished.
     pub fn next_flow(&self) -> Option<usize> {
         self.progress.iter().position(|it| !it.is_done)
     }
@@ -143,7 +143,7 @@ impl Copier {
             .take(&event.ok_or_else(ended)?, &self.plan.flows)
     }
 
-    /// Notes a switch that has happened, with its GTID. It follows the saved position, and no changed row is between them.
+    /// Records a completed switch with its GTID. In the log it follows the saved position, with no row change between.
     pub async fn record_switch(&mut self, switched: bool) -> Result<()> {
         let executed = self.session.executed().await?;
         let gtid = loop {
@@ -163,7 +163,7 @@ impl Copier {
     }
 
     /// Copies changed rows, and with `copies_chunk` the next chunk. Returns whether no change is left. After an error
-    /// this copier is of no more use, because it may be ahead of what is committed.
+    /// the copier must be discarded, because its state may be ahead of what is committed.
     pub async fn step(&mut self, copies_chunk: bool) -> Result<bool> {
         let chunk = self.next_flow().filter(|_| copies_chunk);
         let began = Instant::now();

@@ -13,7 +13,7 @@ const ROUNDS: u32 = 3;
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Diff {
-    /// The request that it answers.
+    /// The number of the comparison request that this run serves.
     pub request: u32,
     pub cursor: Cursor,
 }
@@ -62,8 +62,8 @@ async fn read(copier: &mut Copier, number: usize, range: &Range) -> Result<Readi
     Ok(reading)
 }
 
-/// Compares the whole range again. Looking the rows up by their keys, as the copy does, would hide a key that does not
-/// find its row.
+/// Confirms differences by comparing the whole range again. Looking rows up by key, as the copy does, would hide a key
+/// that fails to match its row.
 async fn confirm(
     copier: &mut Copier,
     number: usize,

@@ -28,7 +28,7 @@ use crate::plan::{
     verification::{Duty, Verdict, unpaused},
 };
 
-/// Between two transactions that only copy changed rows. Longer pauses mean fewer commits and a longer switch.
+/// The pause between transactions that only copy changed rows. Longer pauses mean fewer commits and a longer switch.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(100);
 
 struct Engine<'a, K> {
@@ -36,12 +36,12 @@ struct Engine<'a, K> {
     kind: &'a K,
 }
 
-/// The work between preparation and cleanup.
+/// The engine's state while it copies rows, between preparation and cleanup.
 struct Work {
     copier: Copier,
     pacer: Pacer,
     diff: Option<Diff>,
-    /// When the present step began in this session, and its rows then.
+    /// The current step, when it began in this session, and its row count at that time.
     measured: Option<(Step, Instant, u64)>,
     has_grants: bool,
 }
@@ -51,12 +51,12 @@ pub async fn work(process: &mut Process, kind: &impl CopyKind) -> Result<()> {
 }
 
 impl<K: CopyKind> Engine<'_, K> {
-    /// The newest order. From now on the report is about it.
+    /// Reads the newest order as a job. From now on the report refers to that order.
     fn job(&mut self) -> Result<Job> {
         Job::of(&self.process.take_order().0)
     }
 
-    /// One session. It ends when the next step needs another.
+    /// Opens a MySQL session and runs the workflow in it. Returns when the next step needs a new session.
     async fn connect_and_work(&mut self) -> Result<()> {
         let job = self.job()?;
         let mut session = Session::open(&self.process.server).await?;
@@ -107,7 +107,7 @@ impl<K: CopyKind> Engine<'_, K> {
         Ok(())
     }
 
-    /// A missing state means that nothing has begun, or that a restore has gone back before the beginning.
+    /// Fails if the state is missing after a switch. Otherwise the workflow has not begun, or a restore has undone it.
     async fn check_unswitched(&self, session: &mut Session, job: &Job, side: Side) -> Result<()> {
         let is_empty = session.tables(&job.places.old_homes[0]).await?.is_empty();
         match side == Side::New || job.workflow.switched && is_empty {
@@ -160,7 +160,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
     }
 
-    /// Returns whether it has switched.
+    /// Attempts the switch, once for each order. Returns whether the tables were switched.
     async fn switch(&mut self, work: &mut Work, job: &Job) -> Result<bool> {
         let (copier, process) = (&mut work.copier, &mut *self.process);
         let report = &mut process.report;
@@ -171,7 +171,7 @@ impl<K: CopyKind> Engine<'_, K> {
             return Ok(false);
         }
         let outcome = if copier.next_flow().is_none() && copier.state.diff > 0 {
-            // Whatever has failed, the tables may have been renamed. The next session finds out.
+            // After any error the tables may have been renamed already. The next session checks that.
             let outcome = copier.switch(&process.server, self.kind, job.workflow.force);
             outcome.await.map_err(|error| {
                 report.switched = None;
@@ -210,7 +210,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
         let (began, replica_lag_ms) = (Instant::now(), self.process.inputs.borrow().replica_lag_ms);
         let (may_work, slowed_by) = work.pacer.permit(pace, replica_lag_ms);
-        // Changes come first: the further they fall behind, the more of the log is read for nothing.
+        // Changed rows have priority: the further they fall behind, the more of the binary log is read for nothing.
         let may_work = may_work && work.copier.is_current;
         let is_current = work.copier.step(may_work && step == Step::Copying).await?;
         if may_work && step == Step::Comparing && work.compare(job.workflow.diff).await? && verifies
@@ -248,7 +248,7 @@ impl Work {
             return Ok(false);
         }
         if copier.places.is_sharding() && copier.side != Side::New {
-            // The log shows only DDL on tables, and the schema's other objects would be lost with it.
+            // The log reader sees only DDL on tables. Views and stored programs would be lost with the old schema.
             let objects = copier
                 .session
                 .stored_objects(&copier.places.old_homes)
@@ -265,7 +265,7 @@ impl Work {
         Ok(true)
     }
 
-    /// The agent grants users their rights on the shards by itself, a moment after the workflow has begun.
+    /// Finds a user who lacks privileges on the shards. The agent grants them shortly after the workflow has begun.
     async fn missing_grants(&mut self, job: &Job) -> Result<Option<String>> {
         let places = &job.places;
         if self.has_grants || !places.is_sharding() {
@@ -304,7 +304,7 @@ impl Work {
         let left = u128::from(report.rows_total - report.rows_done) * since.elapsed().as_millis();
         let remaining = left.checked_div((report.rows_done - rows).into());
         report.remaining_ms = remaining.and_then(|it| it.try_into().ok());
-        // Until it has caught up once, the lag is unknown and counts as too much for a switch.
+        // Until the copier has caught up once, the lag is unknown and is reported as too high for a switch.
         let unknown = self.pacer.began.elapsed() + Duration::from_secs(1);
         report.lag_ms = self
             .copier

@@ -1,4 +1,4 @@
-//! The tables of a keyspace that is being sharded, as the server has them.
+//! Lists the tables that exist on the server for a keyspace that is being sharded.
 
 use std::collections::BTreeMap;
 

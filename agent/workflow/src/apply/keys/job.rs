@@ -22,7 +22,7 @@ pub trait CopyKind {
     /// Creates the new tables, empty. The schemas for parked tables exist.
     async fn create_copies(&self, session: &mut Session, job: &Job) -> Result<()>;
 
-    /// From the old tables to the new ones.
+    /// Plans the flows from the old tables to the new ones.
     async fn plan_tables(&self, session: &mut Session, job: &Job, side: Side) -> Result<Plan>;
 
     /// The answer to the coordinator's check before the start.
@@ -35,7 +35,7 @@ pub trait CopyKind {
         AlterSettings::default()
     }
 
-    /// What readers of the binary log are told of a switch from this side.
+    /// The marker that tells readers of the binary log about a switch away from `side`.
     fn mark(&self, _: &Places, _: Side) -> Result<Mark> {
         Ok(Mark::Switch)
     }
@@ -57,7 +57,7 @@ pub struct Counters {
 pub struct Job {
     pub workflow: Workflow,
     pub places: Places,
-    /// Of the old layout and of the new one.
+    /// The vschemas of the old and the new layout.
     pub vschemas: [String; 2],
 }
 
@@ -87,7 +87,7 @@ impl Job {
         })
     }
 
-    /// Which tables are in use. The tables themselves say so, because one atomic statement moves them.
+    /// Finds out which tables are in use from where they are. That is reliable because one atomic statement moves them.
     pub async fn side(&self, session: &mut Session) -> Result<Side> {
         let (old, new) = (self.places.parked_old(), self.places.parked_new());
         Ok(if !session.tables(&old[0]).await?.is_empty() {
@@ -116,7 +116,7 @@ impl Job {
         Ok(plan)
     }
 
-    /// What prevents the copy, as far as the existing tables and the server's settings show it.
+    /// Finds the problems in the existing tables and the server's settings that prevent the copy.
     pub async fn problems(
         &self,
         kind: &(impl CopyKind + ?Sized),

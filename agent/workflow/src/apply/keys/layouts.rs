@@ -17,7 +17,7 @@ use crate::plan::{
     table::{Name, joined, list, quoted},
 };
 
-/// For looking for NULL in one column. What is not found now stops the copy later.
+/// The time limit for scanning one column for NULL. A NULL that is not found now stops the copy later.
 const SCAN_MS_MAX: u32 = 200;
 const SCAN_TIMED_OUT: u16 = 3024;
 
@@ -102,7 +102,7 @@ async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Res
     }
     problems.extend(session.stored_objects(homes).await?);
     problems.extend(foreign_keys(session, homes).await?);
-    // One shard's definition is used for all, also to find keys in the binary log.
+    // The shards' definitions must match: one of them is used for all, also to find keys in the binary log.
     let sql = format!(
         "SELECT table_name FROM (SELECT table_name, BIT_XOR(CRC32(CONCAT_WS(',', ordinal_position, HEX(column_name), HEX(column_type), \
          HEX(collation_name), HEX(is_nullable)))) AS shape FROM information_schema.columns WHERE table_schema IN ({}) \
@@ -116,7 +116,7 @@ async fn schemas(session: &mut Session, job: &Job, inventory: &Inventory) -> Res
     Ok(problems)
 }
 
-/// Where the old shards differ from their vschema, so that a table is missing or data would be left behind.
+/// Reports where the old shards differ from their vschema, so that a table is missing or data would not be copied.
 async fn old_tables(
     session: &mut Session,
     inventory: &Inventory,
@@ -219,7 +219,7 @@ async fn null_key(session: &mut Session, flow: &Flow) -> Result<Option<String>> 
     }))
 }
 
-/// Every shard gets every table, also those whose rows are all in another shard.
+/// Creates the new shards. Each gets every table, even one whose rows are all in another shard.
 pub async fn create_shards(session: &mut Session, job: &Job, extent: Extent) -> Result<()> {
     let (id, shards) = (job.places.id, &job.places.new_homes);
     for shard in shards {

@@ -12,7 +12,7 @@ use crate::plan::{
     table::{joined, quoted},
 };
 
-/// For each lookup of a flow, values of its columns.
+/// For each lookup of a flow, a set of values of its indexed columns.
 pub type Values = Vec<BTreeSet<RowKey>>;
 
 fn in_all_targets(flow: &Flow, items: &str, rest: &str) -> String {
@@ -53,7 +53,7 @@ impl Writer<'_> {
         Ok(all)
     }
 
-    /// Replaces the entries of these values by those that the shards' rows need now.
+    /// Deletes the lookup entries for these values, and recreates them from the shards' current rows.
     pub async fn rebuild_lookups(&mut self, flow: &Flow, values: Values) -> Result<()> {
         let Some(sharding) = &flow.sharding else {
             return Ok(());

@@ -14,14 +14,14 @@ use crate::frame::session::Session;
 const XA_POLL: Duration = Duration::from_millis(100);
 const XA_POLLS_MAX: u32 = 20;
 
-/// Changes nothing that is replicated.
+/// Checks a workflow before it starts. The check makes no change that is replicated.
 pub async fn check(
     server: &Server,
     order: &WorkflowOrder,
     kind: &impl CopyKind,
 ) -> Result<Checked> {
     let (job, mut session) = (Job::of(order)?, Session::open(server).await?);
-    // It only reads the tables, so nobody queues behind it while it waits.
+    // The check only reads the tables, so it blocks no other session while it waits for a lock.
     session.run("SET SESSION lock_wait_timeout = 30").await?;
     Box::pin(kind.check(&mut session, &job)).await
 }
@@ -36,7 +36,7 @@ pub async fn prepare(
     if state.is_some() {
         drop_copies(session, places, false).await?;
     }
-    // Read before the definitions, so that the engine sees any DDL that comes later.
+    // The position is read before the table definitions, so that the engine sees any later DDL in the binary log.
     let position = session.executed().await?;
     wait_for_prepared(session).await?;
     let problems = job.problems(kind, session).await?.problems;
@@ -64,8 +64,8 @@ pub async fn prepare(
     state.commit(session, places).await
 }
 
-/// The rows of a transaction that is prepared already are before the engine's position, so it must end before the copy
-/// begins.
+/// Waits for the XA transactions that are already prepared. Their rows are logged before the engine's position, so they
+/// must end before the copy begins.
 async fn wait_for_prepared(session: &mut Session) -> Result<()> {
     let mut open = session.texts::<4>("XA RECOVER CONVERT XID").await?;
     for _ in 0..XA_POLLS_MAX {

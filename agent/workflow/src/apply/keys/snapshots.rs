@@ -1,7 +1,7 @@
-//! Finds the transactions that would read the copy of a schema change as it was before it had caught up.
+//! Finds transactions whose snapshots would show the new table of a schema change before it had caught up.
 //!
-//! After MySQL's own ALTER TABLE they get error 1412, but after a RENAME TABLE InnoDB shows them the old rows. Routers
-//! end such a transaction when it comes to the table, so the engine only has to find those that have passed a router.
+//! After MySQL's own ALTER TABLE they get error 1412, but after RENAME TABLE InnoDB shows them outdated rows. Routers
+//! end such a transaction when it uses the table, so the engine only has to find those already past a router.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use crate::frame::session::{IS_APPLICATION, Session};
 use crate::plan::table::list;
 
 impl Copier {
-    /// Those that wait for the table and began before its last change was copied: id, user, and age in seconds. Before
-    /// the first switch also those from during the first copy, which may be dumps.
+    /// Transactions that wait for the table and began before its last change was copied: id, user, and age in seconds.
+    /// Before the first switch, also those that began during the initial copy, which may be dumps.
     pub async fn old_snapshots(&self, helper: &mut Session) -> Result<Vec<[String; 3]>> {
         if self.places.is_sharding() {
             return Ok(Vec::new());
@@ -31,7 +31,7 @@ impl Copier {
         self.transactions(helper, age, age).await
     }
 
-    /// `idle_age` is for those that do not wait for a table of the keyspace.
+    /// `idle_age` is the minimum age for transactions that are not waiting for a table of the keyspace.
     async fn transactions(
         &self,
         helper: &mut Session,
@@ -40,7 +40,7 @@ impl Copier {
     ) -> Result<Vec<[String; 3]>> {
         let (homes, idle_age) = (list(&self.places.old_homes), idle_age.as_micros());
         let locks = "SELECT owner_thread_id FROM performance_schema.metadata_locks WHERE object_type = 'TABLE' AND lock_status";
-        // Routers do not hold the sessions of other keyspaces, so these count only if they have used a table.
+        // Routers do not pause sessions of other keyspaces, so those count only if they have already used a table.
         let arriving = format!(
             "thread_id IN ({locks} = 'PENDING' AND object_schema IN ({homes})) AND (processlist_db IN ({homes}) OR thread_id IN ({locks} = 'GRANTED'))"
         );

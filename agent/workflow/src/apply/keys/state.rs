@@ -15,11 +15,11 @@ const VERDICT: &str = "verdict";
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// The empty copies exist.
+    /// The empty copies of the tables have been created.
     pub is_prepared: bool,
     /// The transactions whose changes have been copied.
     pub position: GtidSet,
-    /// The side after `switch_gtid`. A switch is noted here just after it has happened.
+    /// Whether the new tables are in use after `switch_gtid`. A switch is recorded here just after it has happened.
     pub switched: bool,
     pub switch_gtid: String,
     pub diff: u32,
@@ -27,7 +27,7 @@ pub struct State {
     pub is_cleaning: bool,
 }
 
-/// How far the first copy of a flow is.
+/// The progress of a flow's initial copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The rows up to this key have been copied.
@@ -69,7 +69,7 @@ impl State {
         session.run("COMMIT").await.map(drop)
     }
 
-    /// None: the workflow has created nothing else yet, or has removed it.
+    /// Reads the state table. None: the workflow has not created anything yet, or has already removed everything.
     pub async fn read(session: &mut Session, places: &Places) -> Result<Option<Self>> {
         let table = places.own_table(STATE);
         if !session.exists(&table).await? {
@@ -94,8 +94,8 @@ impl State {
         }))
     }
 
-    /// Must be the first write of every transaction. It always changes the row, and by that change readers of the
-    /// binary log know the engine's transactions.
+    /// Must be the first write of every transaction. It always changes the row, and readers of the binary log recognize
+    /// the engine's transactions by that change.
     pub async fn write(&self, session: &mut Session, places: &Places) -> Result<()> {
         let sql = format!(
             "UPDATE {} SET writes = writes + 1, prepared = {}, position = '{}', switched = {}, switch_gtid = {}, diff = {}, cleaning = {}",
@@ -132,7 +132,7 @@ impl State {
         Ok(Verdict::parse(&stored.concat()))
     }
 
-    /// The verdict has a table of its own, which the workflows of release 0.3.0 lack.
+    /// Stores and commits a verification result. Its table is created if missing, as in workflows of release 0.3.0.
     pub async fn commit_verdict(
         &self,
         session: &mut Session,

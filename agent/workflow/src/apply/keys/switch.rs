@@ -27,23 +27,23 @@ use crate::plan::{
     table::{Name, joined, list},
 };
 
-/// Statements queue behind the lock while it waits, so it gives up sooner than `lock_wait_timeout` can.
+/// The timeout for LOCK TABLES. Statements queue behind it, so it is shorter than `lock_wait_timeout` can be set.
 const LOCK_TIME_MAX: Duration = Duration::from_millis(400);
-/// For copying the last changes, before the lock and again under it.
+/// The time limit for copying the last changes, before the lock and again under it.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
-/// While routers hold new statements, open transactions get so long to end. The lock could deadlock with them.
+/// How long open transactions get to end while routers hold new statements. The lock could deadlock with them.
 const GRACE: Duration = Duration::from_millis(300);
 const GRACE_POLL: Duration = Duration::from_millis(5);
 
 pub enum SwitchOutcome {
-    /// With the time for which the tables were locked, and a snapshot from then.
+    /// The switch succeeded. Has the time for which the tables were locked, and a snapshot taken under the lock.
     Switched(Duration, Box<Verifier>),
-    /// Nothing has changed.
+    /// The switch failed for this reason, and nothing has changed.
     Failed(String),
 }
 
 impl Copier {
-    /// After `Switched` this copier is of no more use, because the direction has changed.
+    /// Attempts the switch. After `Switched` the copier must be discarded, because the direction has changed.
     pub async fn switch(
         &mut self,
         server: &Server,
@@ -55,7 +55,7 @@ impl Copier {
             tokio::try_join!(Session::open(server), Verifier::connect(server))?;
         verifier.is_return = !self.state.switch_gtid.is_empty();
         if self.places.is_sharding() {
-            // The log shows only DDL on tables, and the schemas' other objects would be left behind.
+            // The log reader sees only DDL on tables. Views and stored programs would stay in the old schemas.
             let used = match self.side {
                 Side::New => &self.places.new_homes,
                 _ => &self.places.old_homes,
@@ -87,7 +87,7 @@ impl Copier {
             return Ok(SwitchOutcome::Failed(failure));
         }
         if is_current {
-            // Without it, a restart after the switch would read rows of the old tables with the new definition.
+            // Saves the position, or a restart after the switch would read old rows with the new table definition.
             self.state.position = self.changes.position();
             self.state.write(&mut self.session, &self.places).await?;
             self.carry_counters(raised.as_ref()).await?;
@@ -139,7 +139,7 @@ impl Copier {
         }
     }
 
-    /// Returns who has a snapshot in which the copy lacks changes. Only the answer under the lock is final.
+    /// Describes the transactions whose snapshots lack changes in the copy, or kills them. Final only under the lock.
     async fn end_old_snapshots(&self, helper: &mut Session, force: bool) -> Result<Option<String>> {
         let open = self.old_snapshots(helper).await?;
         if force {
@@ -178,7 +178,7 @@ impl Copier {
         format!("LOCK TABLES {} WRITE", joined(all, " WRITE, "))
     }
 
-    /// Returns why the tables could not be locked.
+    /// Locks the tables. Returns None on success, or else the reason why they could not be locked.
     async fn lock(
         &mut self,
         helper: &mut Session,

@@ -1,8 +1,8 @@
 //! One transaction of the engine: copies the changed rows again, and perhaps the next chunk.
 //!
-//! Rows are read at different times, so two of them can collide in a unique key although the originals never did. Then
-//! the older one has changed since. Only the failed insert is repeated, after the rows that have changed were deleted.
-//! Repeating everything would never end if the transaction is large and unique values move all the time.
+//! Rows are read at different times, so two copies can collide in a unique key although the originals never did. The
+//! row read earlier must then have changed. The changed rows are deleted, and only the failed insert is retried.
+//! Retrying everything would never end if the transaction is large and unique values keep moving between rows.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use super::writer::{Writer, saved_table};
 use crate::error::{DUPLICATE_ENTRY, Error, Result};
 use crate::plan::{changes::KeySet as _, duplicates::Duplicates, flow::Flow, key::RowKey};
 
-/// Other sessions see a commit before MySQL counts it as executed. All quiet tries together wait for that.
+/// The pause before a retry that found no new changes. A commit is visible shortly before it is in `gtid_executed`.
 const LOG_DELAY: Duration = Duration::from_millis(25);
 
 pub struct Transaction<'a> {
@@ -39,14 +39,14 @@ impl<'a> Transaction<'a> {
             duplicates: Duplicates::default(),
         };
         transaction.save_position().await?;
-        // All old versions go first: one of them may hold a unique value that another row has now.
+        // Deletes all old versions of the rows first: one of them may hold a unique value that another row has now.
         let keys = transaction.remove_changed().await?;
         // An earlier batch may have had the same row, perhaps under a key that differs only in case.
         transaction.insert(&keys, !keys.is_small()).await?;
         Ok(transaction)
     }
 
-    /// Returns how long the chunk itself took.
+    /// Copies the next chunk of a flow, and returns how long the chunk itself took.
     pub async fn copy_chunk(&mut self, number: usize) -> Result<Duration> {
         let rows = self.copier.chunk_rows;
         loop {
@@ -70,7 +70,7 @@ impl<'a> Transaction<'a> {
             self.duplicates.begin_pass();
             let none = self.missing.empty();
             let keys = replace(&mut self.missing, none);
-            // A batch or the chunk may have inserted some of them since.
+            // An earlier batch or the chunk may already have inserted some of these rows.
             self.insert(&keys, true).await?;
         }
         if self.copier.state.position != self.copier.changes.position() {
@@ -105,7 +105,7 @@ impl<'a> Transaction<'a> {
         (writer, &copier.plan.flows, &copier.progress)
     }
 
-    /// A writer whose statements [`Self::make_room`] takes back.
+    /// Sets a savepoint and returns a writer. [`Self::make_room`] rolls back to that savepoint.
     async fn attempt(&mut self) -> Result<(Writer<'_>, &[Flow], &[Progress])> {
         self.copier.session.run("SAVEPOINT batch").await?;
         Ok(self.writer())
@@ -149,7 +149,7 @@ impl<'a> Transaction<'a> {
         writer.reinsert(number, flow, &progress[number], keys).await
     }
 
-    /// Prepares another attempt after a duplicate. Any other error stands.
+    /// Prepares a retry after a duplicate key error. Any other error is returned.
     async fn make_room(&mut self, error: Error) -> Result<()> {
         if error.code() != Some(DUPLICATE_ENTRY) || self.duplicates.is_last_try() {
             return Err(error);

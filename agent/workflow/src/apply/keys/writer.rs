@@ -19,7 +19,7 @@ use crate::plan::{
 pub struct Writer<'a> {
     pub session: &'a mut Session,
     pub places: &'a Places,
-    /// A duplicate is no longer taken for a value on its way from one row to another.
+    /// Whether a duplicate key error is final. Otherwise it may be a unique value that is moving between rows.
     pub is_last_try: bool,
 }
 
@@ -29,8 +29,8 @@ pub fn saved_table(places: &Places, flow: usize) -> Name {
 }
 
 impl Writer<'_> {
-    /// Deletes the rows with these keys from the targets, and keeps the values of their extra columns. Returns the flows
-    /// whose table for those may have rows now.
+    /// Deletes the rows with these keys from the targets, after saving the values of their extra columns. Returns the
+    /// flows whose [`saved_table`] may now have rows.
     pub async fn remove(
         &mut self,
         flows: &[Flow],
@@ -82,7 +82,7 @@ impl Writer<'_> {
         self.rebuild_lookups(flow, indexed).await
     }
 
-    /// Rows beyond the copied range are left to their chunk.
+    /// Copies the rows with these keys again. Rows beyond the copied range are skipped: a later chunk copies them.
     pub async fn reinsert(
         &mut self,
         number: usize,

@@ -1,4 +1,4 @@
-//! Feeds made-up binary logs to the reader of changes.
+//! Tests of the change reader with synthetic binary logs.
 
 use super::*;
 use crate::plan::{key::Key, table::tests::table};
@@ -99,7 +99,7 @@ impl Log {
 }
 
 #[test]
-fn both_keys_of_a_moved_row_are_copied_again() {
+fn an_update_of_the_key_marks_both_the_old_and_the_new_key_for_copying() {
     let mut log = Log::new();
     log.commit(&[update("other", 8, 9), update("s", 1, 2)].concat())
         .unwrap();
@@ -124,7 +124,7 @@ fn only_the_engine_may_write_to_the_copy() {
 }
 
 #[test]
-fn a_prepared_transaction_counts_at_its_commit_and_is_read_again_until_then() {
+fn an_xa_transactions_keys_count_at_commit_and_the_position_excludes_it_until_then() {
     let mut log = Log::new();
     log.xa("a", 1, false);
     log.xa("b", 2, false);
@@ -141,7 +141,7 @@ fn a_prepared_transaction_counts_at_its_commit_and_is_read_again_until_then() {
 }
 
 #[test]
-fn only_others_ddl_on_its_tables_stops_a_workflow() {
+fn ddl_on_a_workflows_tables_stops_it_unless_it_is_its_own() {
     let own = format!("{}RENAME TABLE s.t TO x.t", Mark::Switch.comment(7));
     for (sql, stops) in [
         ("TRUNCATE t", true),
@@ -164,7 +164,7 @@ fn only_others_ddl_on_its_tables_stops_a_workflow() {
 }
 
 #[test]
-fn a_write_without_rows_in_the_log_stops_a_workflow() {
+fn a_write_logged_as_a_statement_stops_a_workflow() {
     for (event, stops) in [
         (statement("UPDATE some_view SET n = 1"), true),
         (statement("SELECT `s`.`f`(1)"), true),
@@ -181,7 +181,7 @@ fn a_write_without_rows_in_the_log_stops_a_workflow() {
 }
 
 #[test]
-fn names_are_compared_as_by_the_server() {
+fn table_names_are_compared_with_the_servers_case_sensitivity() {
     for (case, is_ours) in [(NameCase::Insensitive, true), (NameCase::Sensitive, false)] {
         let log = || Log::of(Name::new("S", "T"), case);
         let mut written = log();

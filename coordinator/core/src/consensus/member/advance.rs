@@ -9,11 +9,11 @@ use crate::{
     log::{codec, format},
 };
 
-/// Batches on their way to the disk. More wait as proposals and are written together then.
+/// The most batches that may wait for the disk. Further proposals wait, and are then written together.
 pub(super) const WRITES_MAX: usize = 256;
 
 impl Member {
-    /// What is to be done, in this order. Nothing more is said after [`Output::Stopped`].
+    /// Returns the outputs that the caller must carry out, in order. No output follows [`Output::Stopped`].
     pub fn advance(&mut self, now: Now) -> Result<Vec<Output>, MemberError> {
         if self.stopped {
             return Ok(Vec::new());
@@ -94,7 +94,7 @@ impl Member {
                 };
                 let known = self.core.state().next_event;
                 self.step(now, Event::Committed { index, command });
-                // What was refused, or was applied before, decides nothing.
+                // A refused or repeated command emits no audit events.
                 if !events.is_empty() && self.core.state().next_event > known {
                     self.outputs.push(Output::Decided { index, events });
                 }
@@ -160,13 +160,13 @@ impl Member {
         }
     }
 
-    /// Keeps the state on disk and cuts the log when it has grown enough.
+    /// Writes a snapshot of the state and compacts the log, if the log has grown enough.
     fn take_snapshot(&mut self) {
         let limits = self.config.limits;
         let since = self.applied - self.snapshot_index;
         let due = since >= limits.snapshot_every_entries
             || (since > 0 && self.peer.log_bytes() >= limits.log_bytes);
-        // Its place in the queue to the disk must be free; the next turn tries again.
+        // The snapshot needs a free slot in the disk queue. Otherwise the next call tries again.
         if !due || self.disk_full || self.in_flight.len() >= WRITES_MAX {
             return;
         }

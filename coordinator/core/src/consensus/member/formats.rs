@@ -11,7 +11,7 @@ use crate::log::{
 use crate::{event::Now, health::SILENCE_MS};
 
 impl Member {
-    /// Writes down what one of the members understands, if that is not known yet.
+    /// Proposes an update of one member's record if the formats that it supports have changed.
     pub(super) fn formats_turn(&mut self) {
         let most = self.core.state().format.max(format::UNASKED);
         let mut records = self.core.state().coordinators.values();
@@ -21,7 +21,7 @@ impl Member {
         });
         if let Some((record, formats)) = news {
             let command = learn(record, formats);
-            // One that is not taken is proposed again at the next tick.
+            // A rejected proposal is made again at the next tick.
             drop(self.propose(&command));
         }
     }
@@ -47,7 +47,7 @@ fn learn(record: Versioned<Coordinator>, formats: u32) -> Command {
         formats,
         ..record.value
     };
-    // The same for every attempt at the same record, so that it is applied once.
+    // The id is the same for every attempt on this revision of the record, so the change is applied only once.
     let request_id = format!("formats-{id}-{}-{formats}", record.revision);
     let change = Change::put(record.revision, RecordValue::Coordinator(value));
     Command::new(request_id, vec![change], Vec::new())

@@ -23,12 +23,12 @@ use crate::{
     },
 };
 
-/// Ticks without a word of anybody after which a member asks the others: some elections long.
+/// Ticks without any message after which a member asks the others whether it was removed: several election timeouts.
 const LONELY_TICKS: u32 = 100;
-/// The same for one that has left the group and only waits to be told so.
+/// Like `LONELY_TICKS`, for a member that has left the group and only waits for confirmation.
 const LEFT_TICKS: u32 = 5;
 
-/// Whether the command may change who is in the group, or where.
+/// Whether the command may change the group's members or their addresses.
 pub(super) fn touches_group(command: &Command) -> bool {
     let mut changes = command.changes.iter();
     changes.any(|change| matches!(change.key, RecordKey::Coordinator(_)))
@@ -67,7 +67,7 @@ impl Member {
                     return Err(MessageRefused::Directory { from });
                 }
             }
-            // Ids grow for ever: it was a member once. One with a higher id may be news that has not arrived here.
+            // Ids are never reused, so the sender was removed. A higher id may be a new member not yet known here.
             None if from < state.next_coordinator && !state.coordinators.is_empty() => {
                 let index = self.applied;
                 self.note_address(from, message.address);
@@ -90,7 +90,7 @@ impl Member {
                 Some(Fate::Arrived) => self.peer.snapshot_sent(from, true),
                 None => {}
             },
-            // Who has applied less than this member cannot know more of the group.
+            // A removal notice counts only if its sender has applied more of the log than this member.
             Body::Removed(removed) if removed.index > self.applied => {
                 self.removed = true;
             }
@@ -99,12 +99,12 @@ impl Member {
         Ok(())
     }
 
-    /// Whom this member cannot answer, it cannot vote for either, nor ever catch up with.
+    /// Remembers the sender's address. Without it, this member could neither vote for the sender nor catch up from it.
     fn note_address(&mut self, from: u64, address: String) {
         let recorded = self.core.state().coordinators.get(&from);
         let recorded = recorded.map(|record| &record.value.address);
         let known = self.heard_addresses.get(&from).or(recorded);
-        // The record rules, unless it is the leader who speaks: then it is this member that is behind.
+        // The recorded address wins, unless the sender is the leader: then this member's record is out of date.
         let is_news = recorded.is_none() || self.peer.leader_id() == Some(from);
         if is_news && !address.is_empty() && known != Some(&address) {
             self.heard_addresses.insert(from, address);
@@ -112,8 +112,8 @@ impl Member {
         }
     }
 
-    /// A member to whom nobody speaks asks whether it is still one: a learner that was removed while it could not be reached
-    /// never campaigns, and would wait for ever. What it says means nothing to those who know it.
+    /// Asks the others whether this member was removed, if none has contacted it for a while. A learner removed while
+    /// unreachable never campaigns, and would wait forever. The message is harmless if it is still a member.
     pub(super) fn knock_if_lonely(&mut self) {
         self.lonely_ticks += 1;
         let patience_ticks = match self.has_left() {
@@ -136,7 +136,7 @@ impl Member {
         }
         let empty = RaftMessage::default();
         let message = chunk.snapshot.as_ref().unwrap_or(&empty);
-        // A leader that was replaced does not bring anything.
+        // Snapshot chunks from a former leader are ignored.
         if message.from != from || message.term < self.peer.term() {
             return Ok(());
         }
@@ -148,11 +148,11 @@ impl Member {
         Ok(())
     }
 
-    /// This member was in the group, or was to be, and is not any more.
+    /// Whether this member has been removed from the group, possibly before it had joined.
     ///
-    /// That its record says so is not enough: those who stay may not know yet that the change is committed, and after a crash
-    /// they would need its vote to find out. It goes when they have forgotten its record, which they write to disk together
-    /// with what was committed before; they tell it when it asks.
+    /// Its own record is not enough: the remaining members may not know yet that the change is committed, and after a
+    /// crash they would need its vote to find out. It stops only when they have deleted its record, which they write to
+    /// disk together with the earlier commits. They tell it so when it asks.
     pub(super) fn was_removed(&self) -> bool {
         let (state, id) = (self.core.state(), self.config.id);
         if self.removed {
@@ -164,7 +164,7 @@ impl Member {
         !state.coordinators.contains_key(&id) && id < state.next_coordinator
     }
 
-    /// Outside of the group already, and waits to be forgotten.
+    /// Whether this member is already out of the Raft membership, and waits for its record to be deleted.
     fn has_left(&self) -> bool {
         let record = self.core.state().coordinators.get(&self.config.id);
         let leaving = record.is_some_and(|record| record.value.standing == Standing::Leaving);
@@ -193,7 +193,7 @@ impl Member {
         match step {
             MembershipStep::Nothing => {}
             MembershipStep::Wait(why) => self.membership_waits = Some(why),
-            // A proposal that is not taken is made again at the next tick.
+            // A rejected proposal is made again at the next tick.
             MembershipStep::Change(changes) => drop(self.peer.propose_membership(&changes)),
             MembershipStep::LeaveJoint => drop(self.peer.propose_membership(&[])),
             MembershipStep::HandOver => self.hand_over(),
@@ -228,14 +228,14 @@ impl Member {
             message: format!("coordinator {id} has left the group"),
             evidence: Vec::new(),
         };
-        // The same for every attempt at the same record, so that it is applied once.
+        // The id is the same for every attempt on this revision of the record, so the change is applied only once.
         let request_id = format!("forget-coordinator-{id}-{}", record.revision);
         let change = Change::delete(record.revision, key);
         let command = Command::new(request_id, vec![change], vec![event]);
         drop(self.propose(&command));
     }
 
-    /// Puts a change of the group into the audit.
+    /// Records a membership change in the audit log.
     pub(super) fn tell_membership(&mut self, now: Now, index: u64) {
         if !self.core_leads {
             return;
@@ -268,7 +268,7 @@ impl Member {
         drop(self.propose(&command));
     }
 
-    /// Where each of the others serves gRPC.
+    /// The gRPC address of each other member.
     pub fn addresses(&self) -> BTreeMap<u64, String> {
         let records = &self.core.state().coordinators;
         let mut addresses: BTreeMap<u64, String> = match records.is_empty() {

@@ -17,65 +17,65 @@ use crate::{
     log::{command::Command, refusal::Refusal},
 };
 
-/// Names a request of the shell; its answer carries the same.
+/// Identifies a caller's request. The reply carries the same token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// Something that happened.
+/// An input to a member: a tick, a message, a request, or a result from the disk.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Time passed; sent every [`crate::TICK_MS`].
     Tick,
-    /// Another member said something.
+    /// A message has arrived from another member.
     Message(Box<wire::MemberMessage>),
-    /// Somebody wants a command to be applied. Answered by [`Output::Done`].
+    /// A request to apply a command. Answered by [`Output::Done`].
     Propose {
         token: Token,
         command: Command,
-        /// On the monotonic clock: later it is not proposed any more.
+        /// The time on the monotonic clock after which the command is no longer proposed.
         deadline_ms: Option<u64>,
     },
-    /// Somebody wants to look at the state as it is now for the whole group. Answered by [`Output::Readable`].
+    /// A request to read the group's latest committed state. Answered by [`Output::Readable`].
     Read {
         token: Token,
-        /// What is looked at is known to the leader alone, as health is.
+        /// The read needs data that only the leader has, such as tablet health.
         of_leader: bool,
     },
     Report(Box<Report>),
     StreamEnded(TabletAlias),
-    /// What the leader published for routers, while another member leads.
+    /// The routing snapshot that the leader has published, passed on to this follower.
     Relayed(Arc<RoutingSnapshot>),
-    /// All writes up to this one are on disk.
+    /// All writes up to this sequence number are on disk.
     Written {
         sequence: u64,
     },
-    /// A message to that member was lost for certain.
+    /// A message to the member with this id could not be delivered.
     Unreachable(u64),
-    /// The disk takes nothing, or takes things again.
+    /// The disk has become full (true), or has space again (false).
     DiskFull(bool),
-    /// Leadership is to go to this voter, or to the best one. Answered by [`Output::HandingOver`].
+    /// A request to transfer leadership to this voter, or to the best one. Answered by [`Output::HandingOver`].
     Transfer {
         token: Token,
         to: Option<u64>,
     },
-    /// The process is to end; leadership is handed over first.
+    /// A request to stop the process. A leader transfers leadership first.
     Stop,
 }
 
-/// Something to be done, in this order.
+/// An action that the member's caller must carry out. Outputs must be handled in order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// May be lost: raft says again what matters.
+    /// Send a message to another member. It may be lost, because Raft resends what it needs.
     Send(Box<wire::MemberMessage>),
-    /// To be written in the order of sequences, each whole or not at all; answered by [`Input::Written`].
+    /// Write the batch atomically, in the order of `sequence`. Answered by [`Input::Written`].
     Write { sequence: u64, batch: Batch },
-    /// Nothing is to be written: the disk is to show, in the order of sequences, that it would be. Answered alike.
+    /// Check that the disk accepts writes, in the order of `sequence`, without storing data. Answered like a write.
     Probe { sequence: u64 },
     Done {
         token: Token,
         outcome: Result<Revision, WriteError>,
     },
-    /// The state may be looked at now, before anything else is handed in.
+    /// The result of a read request. On success, read the state before passing in any further input.
     Readable {
         token: Token,
         outcome: Result<(), ReadError>,
@@ -84,23 +84,23 @@ pub enum Output {
         token: Token,
         outcome: Result<u64, TransferError>,
     },
-    /// The newest desired state of one agent; replaces what was to be sent before.
+    /// The newest desired state of one agent. It replaces any earlier one that has not been sent yet.
     SendDesired(Box<Desired>),
-    /// News for routers, which lead on from the news before.
+    /// A routing update for routers, relative to the previous update.
     PublishRouting(RoutingUpdate),
-    /// This member leads no more: what it published is not for newcomers.
+    /// This member is no longer the leader, so the routing that it published must not be served to new clients.
     Withdraw,
-    /// Decisions that took effect, with their evidence; each told once in the life of a member's disk.
+    /// Audit events of decisions that took effect. Each is emitted only once for a member's data directory.
     Decided { index: u64, events: Vec<AuditEvent> },
-    /// Where the other members are has changed: see [`super::Member::addresses`].
+    /// The other members' addresses have changed: see [`super::Member::addresses`].
     Addresses,
-    /// A message was not listened to.
+    /// A message from another member was rejected.
     Refused { from: u64, why: MessageRefused },
-    /// Nothing more will come: the process ends.
+    /// The member has stopped, and the process should exit. No further output follows.
     Stopped(StopReason),
 }
 
-/// Why a message of another member was not listened to.
+/// Why a message from another member was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageRefused {
     #[error(
@@ -119,7 +119,7 @@ pub enum MessageRefused {
     Empty,
 }
 
-/// Why a member ends.
+/// Why a member has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
     #[error("asked to stop")]
@@ -135,29 +135,29 @@ pub enum StopReason {
     Superseded { ours: String, successor: String },
 }
 
-/// Why a write was not done, or why that is not known.
+/// Why a write was not applied, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Not done; to be sent to the leader.
+    /// The write was not applied. Send it to the leader.
     #[error("this coordinator is not the leader: ask {}", leader.as_deref().unwrap_or("again in a moment, there is no leader now"))]
     NotLeader { leader: Option<String> },
-    /// Not done, and doing it again would not help.
+    /// The write was refused, and a retry would not help.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Not done; to be tried again.
+    /// The write was not applied, and can be retried.
     #[error("too many writes are waiting: try again")]
     Busy,
     #[error("the write is too large: split it")]
     TooLarge,
-    /// Not done.
+    /// The write was not applied.
     #[error("the request timed out before the write began; nothing was changed")]
     Late,
-    /// Not done.
+    /// The write was not applied.
     #[error(
         "the disk of this coordinator is full: free space in its data directory; another member will lead meanwhile"
     )]
     DiskFull,
-    /// Perhaps done. The same request id may be sent again.
+    /// The write may or may not have been applied. It can be retried with the same request id.
     #[error("the outcome of the write is not known yet: send it again with the same request id")]
     Unknown,
     #[error("this coordinator is stopping")]

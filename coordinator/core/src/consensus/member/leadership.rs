@@ -5,12 +5,12 @@ use crate::event::{Event, Now};
 
 /// Ticks that a stopping leader waits for another one to take over.
 const HAND_OVER_TICKS: u32 = 20;
-/// Ticks after which a leader with a full disk gives leadership away again: long enough for an election, and for the group to
-/// serve reads in between when all disks are full.
+/// Ticks between the attempts of a leader with a full disk to transfer leadership: long enough for an election, and for
+/// the group to serve reads in between when all disks are full.
 pub(super) const GIVE_AWAY_TICKS: u32 = 100;
 
 impl Member {
-    /// Tells the core and everybody who waits when leadership came or went.
+    /// Notifies the core and the waiting requests when this member gains or loses leadership.
     pub(super) fn follow_leadership(&mut self, now: Now) {
         let leads_term = self.peer.is_leader().then(|| self.peer.term());
         if leads_term != self.leads_term {
@@ -53,14 +53,14 @@ impl Member {
 
     pub(super) fn set_disk_full(&mut self, full: bool) {
         if full && !self.disk_full {
-            // Another member may have space.
+            // Transfers leadership, because another member may have disk space.
             self.peer.transfer_leadership(None);
         }
         self.disk_full = full;
     }
 
-    /// A leader whose disk is full goes on trying one voter after the other: one may not hear it, or be full as well, and who
-    /// is full may be elected.
+    /// While the leader's disk is full, offers leadership to each voter in turn. A voter may miss the offer or have a
+    /// full disk too, and a member with a full disk can still be elected.
     pub(super) fn give_leadership_away(&mut self) {
         if !self.disk_full || !self.peer.is_leader() {
             self.full_ticks = 0;
@@ -74,7 +74,7 @@ impl Member {
         let mut others = self.peer.progress();
         let voters = &self.membership.voters;
         others.retain(|it| it.id != me && voters.contains(&it.id));
-        // Beginning with the next after this one, so that leadership comes round to everybody.
+        // Starts with the next higher id, so that leadership eventually reaches every voter.
         others.sort_by_key(|it| (it.id < me, it.id));
         let tries = (self.full_ticks / GIVE_AWAY_TICKS) as usize;
         if let Some(next) = others.get((tries - 1) % others.len().max(1)) {
@@ -89,7 +89,7 @@ impl Member {
         }
     }
 
-    /// Told to stop, and nobody has to take over any more or in time.
+    /// Whether a member that was told to stop may do so: it is no longer the leader, or the transfer has timed out.
     pub(super) fn has_handed_over(&self) -> bool {
         match self.stopping_ticks {
             None => false,
@@ -115,7 +115,7 @@ impl Member {
         self.address_of(self.peer.leader_id()?)
     }
 
-    /// Where this member stands.
+    /// This member's current status in the group.
     pub fn status(&self, now: Now) -> NodeStatus {
         NodeStatus {
             cluster_id: self.config.cluster_id.clone(),

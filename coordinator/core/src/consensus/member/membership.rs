@@ -12,10 +12,10 @@ use crate::{
     log::state::Versioned,
 };
 
-/// A learner that lacks no more entries than this has caught up: the rest arrives within a round trip or two.
+/// A learner at most this many entries behind has caught up: the rest arrives within a round trip or two.
 const CAUGHT_UP_ENTRIES: u64 = 256;
 
-/// What a leader knows when it decides.
+/// The leader's inputs for choosing the next membership change.
 pub(super) struct View<'a> {
     pub me: u64,
     pub records: &'a BTreeMap<u64, Versioned<Coordinator>>,
@@ -24,19 +24,19 @@ pub(super) struct View<'a> {
     pub commit: u64,
 }
 
-/// What is to be done next.
+/// The next step of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MembershipStep {
-    /// The group is as it should be.
+    /// The membership already matches the records.
     Nothing,
-    /// It is not, and somebody has to do something first.
+    /// The membership differs from the records, but the change must wait for this reason.
     Wait(String),
     Change(Vec<MemberChange>),
-    /// The old voters leave the joint group.
+    /// End the joint configuration, which removes the old voters.
     LeaveJoint,
-    /// This member is to leave: another one must lead first.
+    /// This member is to be removed, so it must transfer leadership first.
     HandOver,
-    /// The member has left: its record goes.
+    /// The member with this id has left the group: delete its record.
     Forget(u64),
 }
 
@@ -60,21 +60,21 @@ impl View<'_> {
         })
     }
 
-    /// More than half of these voters were heard lately.
+    /// Whether more than half of these voters have responded recently.
     fn majority_is_active(&self, voters: &[u64]) -> bool {
         let active = voters.iter().filter(|id| self.is_active(**id)).count();
         active * 2 > voters.len()
     }
 }
 
-/// The next step towards the group that the records name.
+/// Chooses the next step that brings the Raft membership closer to the coordinator records.
 pub(super) fn next(view: &View<'_>) -> MembershipStep {
     let group = view.membership;
-    // A group without records is one that is about to be told who it is.
+    // No records means that they have not been written yet, not that all members should leave.
     if view.records.is_empty() {
         return MembershipStep::Nothing;
     }
-    // A leader that a change has left out, which another one began, cannot write any more once the change is through.
+    // An earlier leader began to remove this one, which could not write any more once that change completes.
     if !group.voters.contains(&view.me) {
         return MembershipStep::HandOver;
     }
@@ -136,7 +136,7 @@ fn change_voters(view: &View<'_>) -> MembershipStep {
         ));
     }
     if leaving.contains(&view.me) {
-        // Newcomers first, so that there is somebody to hand over to.
+        // Adds the new voters first, so that there is a member to transfer leadership to.
         let additions: Vec<_> = ready.into_iter().map(MemberChange::AddVoter).collect();
         return match additions.is_empty() {
             true => MembershipStep::HandOver,
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_leads_towards_the_records() {
+    fn each_membership_step_brings_the_group_closer_to_its_records() {
         use MemberChange::{AddLearner, AddVoter, Remove};
         let change = |changes: &[MemberChange]| MembershipStep::Change(changes.to_vec());
         // records, voters, learners, voters before, progress, step (member 1 leads)
@@ -219,7 +219,7 @@ mod tests {
             ("1 2 3-", "1 2 3", "", "", "1 2 3", change(&[Remove(3)])),
             ("1 2 3-", "1 2 3", "", "", "1 2 3x", change(&[Remove(3)])),
             ("1 2 3-", "1 2", "", "", "1 2", MembershipStep::Forget(3)),
-            // A replacement is one joint change, however long the newcomer takes.
+            // A replacement is a single joint change, however long the new member takes to catch up.
             ("1 2 3- 4", "1 2 3", "", "", "1 2", change(&[AddLearner(4)])),
             (
                 "1 2 3- 4",
@@ -247,7 +247,7 @@ mod tests {
                 MembershipStep::HandOver,
             ),
             ("1- 2 3", "2 3", "", "", "1 2 3", MembershipStep::HandOver),
-            // The leader goes last.
+            // The leader is removed last.
             ("1- 2 3", "1 2 3", "", "", "1 2 3", MembershipStep::HandOver),
             (
                 "1- 2 3 4",
@@ -257,7 +257,7 @@ mod tests {
                 "1 2 3 4",
                 change(&[AddVoter(4)]),
             ),
-            // A newcomer that is not wanted any more.
+            // A new member is removed again before it has become a voter.
             (
                 "1 2 3 4-",
                 "1 2 3",
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_stop_the_group_waits() {
+    fn a_membership_change_that_would_stop_the_group_waits_and_gives_the_reason() {
         // records, voters, learners, progress, what the reason names
         let cases = [
             ("1 2 3 4?", "1 2 3", "", "1 2 3", "4 at c4:1 has not joined"),

@@ -10,37 +10,36 @@ use crate::{
     consensus::peer::{ELECTION_TICKS, Role},
 };
 
-/// Ticks without an answer of the disk after which it counts as stalled.
+/// The disk counts as stalled after this many ticks without completing a write.
 pub(super) const STALL_TICKS: u32 = (DISK_STALL_MS / TICK_MS) as u32;
-/// Ticks of a hand-over, as long as raft goes on with one. After it the leader steps down, whoever has heard it.
+/// The ticks allowed for a leadership transfer, the same as in Raft. After that the leader steps down in any case.
 const HAND_OVER_TICKS: u32 = ELECTION_TICKS as u32;
-/// Ticks after which a disk that had nothing to write is tried: a second. The first write may be a failover, which is not to
-/// find out.
+/// An idle disk is probed after this many ticks (one second), so that a stall is noticed before a failover's write.
 pub(super) const PROBE_TICKS: u32 = 20;
 
-/// How the disk answers.
+/// Tracks how long the disk has been unresponsive or idle.
 #[derive(Debug, Default)]
 pub(super) struct DiskLatency {
-    /// Since it had something to do and finished nothing.
+    /// Ticks for which writes have been pending without any of them completing.
     waits_ticks: u32,
-    /// Since it had nothing to do.
+    /// Ticks for which no write has been pending.
     idle_ticks: u32,
 }
 
-/// What is to be done about it now.
+/// The action that the state of the disk calls for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Move {
     Nothing,
-    /// Let it show that it takes things.
+    /// Check that the idle disk still accepts writes.
     Probe,
-    /// To another voter.
+    /// Transfer leadership to another voter.
     HandOver,
-    /// Those who are well elect one of themselves.
+    /// Become a follower, so that the healthy members elect a leader among themselves.
     StepDown,
 }
 
 impl DiskLatency {
-    /// One tick passed; `waits`: for something that the disk was given.
+    /// Counts one tick. `waits` says whether a write to the disk is pending.
     pub(super) fn tick(&mut self, waits: bool) {
         let (waits_ticks, idle_ticks) = match waits {
             true => (self.waits_ticks.saturating_add(1), 0),
@@ -49,7 +48,7 @@ impl DiskLatency {
         (self.waits_ticks, self.idle_ticks) = (waits_ticks, idle_ticks);
     }
 
-    /// The disk has finished something.
+    /// Notes that the disk has completed a write or a probe, so this member may be elected again.
     pub(super) fn answered(&mut self) {
         self.waits_ticks = 0;
     }
@@ -58,7 +57,7 @@ impl DiskLatency {
         self.waits_ticks >= STALL_TICKS
     }
 
-    /// `others`: somebody else may lead.
+    /// Chooses the action for the disk's state. `others` says whether another voter exists that could lead.
     pub(super) fn next(&self, role: Role, others: bool) -> Move {
         if self.idle_ticks >= PROBE_TICKS {
             return Move::Probe;
@@ -77,13 +76,13 @@ impl DiskLatency {
 }
 
 impl Member {
-    /// The disk owes an answer for too long. One that is full has been said to be, and is treated as that: what waits for space
-    /// is tried again, and leadership is given away without an end of it.
+    /// Whether a write has been pending for too long. A full disk does not count: it is reported separately, its writes
+    /// are retried, and the leader keeps trying to transfer leadership.
     pub fn disk_stalled(&self) -> bool {
         !self.disk_full && self.patience.is_stalled()
     }
 
-    /// One tick passed.
+    /// Checks the disk at each tick: probes it when idle, and gives up leadership when it is stalled.
     pub(super) fn watch_disk(&mut self) {
         self.patience.tick(!self.in_flight.is_empty());
         let stalled = self.disk_stalled();
@@ -98,13 +97,13 @@ impl Member {
         }
     }
 
-    /// The disk has finished something.
+    /// Notes that the disk has completed a write or a probe, so this member may be elected again.
     pub(super) fn disk_answered(&mut self) {
         self.patience.answered();
         self.peer.set_electable(true);
     }
 
-    /// No more is taken in than can be answered: what is said to a follower whose disk hangs would pile up, and is said again.
+    /// Whether to drop incoming Raft messages. On a follower with a stalled disk they pile up; Raft resends them.
     pub(super) fn is_deaf(&self, term: u64) -> bool {
         let full = self.in_flight.len() >= WRITES_MAX;
         let knows = term <= self.peer.term() && self.peer.leader_id().is_some();
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn with_nobody_else_to_lead_it_goes_on() {
+    fn a_leader_with_a_stalled_disk_keeps_leading_if_there_is_no_other_voter() {
         for ticks in [STALL_TICKS, 10 * STALL_TICKS] {
             let alone = after(ticks, true).next(Role::Leader, false);
             assert_eq!(alone, Move::Nothing, "{ticks}");
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidate_gives_up_and_a_follower_has_nothing_to_do() {
+    fn with_a_stalled_disk_a_candidate_steps_down_and_a_follower_does_nothing() {
         let stalled = after(STALL_TICKS, true);
         assert_eq!(stalled.next(Role::Candidate, true), Move::StepDown);
         assert_eq!(stalled.next(Role::Follower, true), Move::Nothing);
@@ -164,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_begins_a_new_wait_and_an_idle_disk_is_tried() {
+    fn a_completed_write_resets_the_stall_timer_and_an_idle_disk_is_probed() {
         let mut patience = after(STALL_TICKS - 1, true);
         patience.answered();
         patience.tick(true);

@@ -2,35 +2,35 @@
 
 use crate::{consensus::peer::Membership, event::Now};
 
-/// What a member of the group is to it.
+/// A member's role in the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Part {
-    /// It is to be in the group and is not yet: it has to be started, or to catch up.
+    /// The member has a record but has not joined yet: it has to be started, or to catch up.
     #[default]
     Joining,
     /// Receives the log and does not vote yet.
     Learner,
     Voter,
-    /// It is to leave.
+    /// The member is being removed from the group.
     Leaving,
 }
 
-/// A member as the answering one knows it.
+/// The status of one member, as known to the member that reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
     pub id: u64,
-    /// Where it serves gRPC, as host:port.
+    /// The member's gRPC address, as host:port.
     pub address: String,
     pub part: Part,
-    /// The newest format that it has said it understands.
+    /// The newest format that the member has said it supports.
     pub formats: Option<u32>,
-    /// The log index up to which it is known to have everything; zero where it is not known.
+    /// The last log index that the member is known to have. Zero if unknown.
     pub matched: u64,
-    /// Since when nothing was heard of it; None if nothing ever was.
+    /// How long ago the member was last heard from. None if it never was.
     pub last_heard_ms: Option<u64>,
 }
 
-/// Where this member stands in its group.
+/// The status of this member and of its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
     pub cluster_id: String,
@@ -45,15 +45,15 @@ pub struct NodeStatus {
     pub snapshot_index: u64,
     pub log_start: u64,
     pub log_bytes: u64,
-    /// Its disk takes nothing now.
+    /// This member's disk is full.
     pub disk_full: bool,
-    /// Its disk has owed an answer for too long.
+    /// A write to this member's disk has been pending for too long.
     pub disk_stalled: bool,
     pub membership: Membership,
-    /// What a change of membership waits for.
+    /// The reason why a membership change is waiting, if one is.
     pub membership_waits: Option<String>,
-    /// In order of their ids.
+    /// The group's members, ordered by id.
     pub members: Vec<MemberStatus>,
-    /// When this was true.
+    /// The time at which this status was taken.
     pub now: Now,
 }

@@ -27,12 +27,12 @@ struct Host {
     stopped: Option<StopReason>,
 }
 
-/// Members with instant disks and a network that loses what goes to or from those that are cut off.
+/// A test group of members with instant disks. The network drops messages to and from the members in `cut`.
 struct World {
     hosts: BTreeMap<u64, Host>,
     network: Vec<wire::MemberMessage>,
     cut: BTreeSet<u64>,
-    /// Those whose disks do not answer.
+    /// The members whose disks hang.
     hung: BTreeSet<u64>,
     now_ms: u64,
     next_token: u64,
@@ -41,7 +41,7 @@ struct World {
     refused: Vec<MessageRefused>,
     limits: Limits,
     bytes_sent: usize,
-    /// Members that say that they understand the first format only.
+    /// The members that claim to support only the first format.
     old: BTreeSet<u64>,
 }
 
@@ -232,7 +232,7 @@ impl World {
         token
     }
 
-    /// Puts the record where the leader is and waits for the outcome.
+    /// Proposes the coordinator record on the leader, and waits for the outcome.
     fn put(&mut self, record: Coordinator) -> Result<Revision, WriteError> {
         let leader = self.leader();
         let member = self.hosts[&leader].member.as_ref().unwrap();
@@ -262,7 +262,7 @@ fn nothing(request_id: &str) -> Command {
 }
 
 #[test]
-fn every_member_reads_the_newest_and_none_without_a_majority() {
+fn every_member_reads_the_latest_write_and_reads_fail_without_a_majority() {
     let mut world = World::new(3);
     let leader = world.leader();
     for id in 1..=3 {
@@ -298,7 +298,7 @@ fn every_member_reads_the_newest_and_none_without_a_majority() {
 }
 
 #[test]
-fn a_lost_member_is_replaced_by_its_records_alone() {
+fn a_lost_member_is_replaced_just_by_changing_the_coordinator_records() {
     let mut world = World::new(3);
     world.limits = Limits {
         snapshot_every_entries: 5,
@@ -319,7 +319,7 @@ fn a_lost_member_is_replaced_by_its_records_alone() {
         [1, 2, 3],
         "4 has not joined"
     );
-    // It is started with an empty disk and its directory becomes known.
+    // The new member starts with an empty disk, and its directory id is recorded.
     world.add(4, Stored::default());
     world.put(record(4, "d4")).unwrap();
     world.rounds(60);
@@ -329,7 +329,7 @@ fn a_lost_member_is_replaced_by_its_records_alone() {
         let state = world.hosts[id].member.as_ref().unwrap().core().state();
         assert!(!state.coordinators.contains_key(&lost), "{id}");
     }
-    // The lost one comes back and is told.
+    // The lost member returns, and is told that it was removed.
     world.cut.clear();
     world.rounds(60);
     let why = world.hosts[&lost].stopped.clone();
@@ -343,7 +343,7 @@ fn a_lost_member_is_replaced_by_its_records_alone() {
 }
 
 #[test]
-fn a_leader_that_is_to_leave_hands_over_first() {
+fn a_leader_that_is_being_removed_transfers_leadership_first() {
     let mut world = World::new(3);
     let old = world.leader();
     let mut leaving = record(old, &format!("d{old}"));
@@ -358,7 +358,7 @@ fn a_leader_that_is_to_leave_hands_over_first() {
 }
 
 #[test]
-fn a_member_of_the_group_before_ends_and_nobody_listens_to_it() {
+fn a_member_stops_when_it_hears_of_a_successor_group_and_other_clusters_are_refused() {
     let mut world = World::new(3);
     let leader = world.leader();
     let told = (1..=3).find(|id| *id != leader).unwrap();
@@ -384,7 +384,7 @@ fn a_member_of_the_group_before_ends_and_nobody_listens_to_it() {
 }
 
 #[test]
-fn a_state_that_its_directory_does_not_name_is_refused() {
+fn a_stored_state_with_another_cluster_id_than_the_data_directory_is_refused() {
     let config = MemberConfig {
         cluster_id: "test-0".to_owned(),
         id: 1,
@@ -399,9 +399,9 @@ fn a_state_that_its_directory_does_not_name_is_refused() {
     assert!(matches!(error, Some(MemberError::Halfway { .. })));
 }
 
-/// One that came into the group while this member was away leads it now.
+/// A member that joined while this one was away may be the leader now.
 #[test]
-fn whoever_is_new_is_answered() {
+fn a_member_learns_the_address_of_an_unknown_sender_or_of_a_moved_leader() {
     let mut world = World::new(3);
     let leader = world.leader();
     let (follower, other) = match leader {
@@ -410,7 +410,7 @@ fn whoever_is_new_is_answered() {
         _ => (1, 2),
     };
     let body = Some(wire::member_message::Body::Progress(Default::default()));
-    // One with a record is where that says, but for the leader, who knows better.
+    // A recorded address wins over the one in a message, unless the message is from the leader.
     let recorded = record(other, "").address;
     for (from, address, known) in [
         (9, "new:1", "new:1"),
@@ -434,7 +434,7 @@ fn whoever_is_new_is_answered() {
 }
 
 #[test]
-fn another_directory_under_the_same_id_is_not_listened_to() {
+fn messages_with_a_known_member_id_but_another_directory_id_are_refused() {
     let mut world = World::new(3);
     let leader = world.leader();
     let wiped = (1..=3).find(|id| *id != leader).unwrap();
@@ -457,7 +457,7 @@ fn another_directory_under_the_same_id_is_not_listened_to() {
 }
 
 #[test]
-fn a_stopping_leader_hands_over_and_ends() {
+fn a_leader_that_is_told_to_stop_transfers_leadership_and_stops() {
     let mut world = World::new(3);
     let old = world.leader();
     world.take(old, Input::Stop);
@@ -472,7 +472,7 @@ fn a_stopping_leader_hands_over_and_ends() {
 }
 
 #[test]
-fn the_log_is_cut_and_everything_is_found_again() {
+fn the_state_survives_log_compaction_and_a_restart() {
     let mut world = World::new(3);
     world.limits = Limits {
         snapshot_every_entries: 10,
@@ -509,7 +509,7 @@ fn the_log_is_cut_and_everything_is_found_again() {
 }
 
 #[test]
-fn refusals_reach_who_asked() {
+fn a_refusal_is_returned_to_its_caller() {
     let mut world = World::new(1);
     let leader = world.leader();
     let mut bad = nothing("bad");

@@ -6,42 +6,42 @@ use std::collections::BTreeMap;
 
 use vt_proto::wire::{RaftMessage, SnapshotChunk, SnapshotProgress};
 
-/// Bytes of one chunk: heartbeats on the same connection wait for no more than a few of them.
+/// The size of one chunk. Heartbeats on the same connection wait for at most a few chunks.
 pub const CHUNK_BYTES: usize = 128 << 10;
-/// Bytes sent and not acknowledged.
+/// The maximum number of bytes that are sent but not yet acknowledged.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// Bytes that all snapshots together may take of one tick: 40 MiB a second, so that what clients write comes first.
+/// The bytes that all snapshots together may send per tick: 40 MiB a second, so that clients' writes have priority.
 const TICK_BYTES: u64 = 2 << 20;
-/// Ticks without progress after which what was not acknowledged is sent again.
+/// Ticks without progress after which unacknowledged chunks are sent again.
 const RESEND_TICKS: u32 = 10;
 /// Ticks without progress after which raft is told that the snapshot did not arrive.
 const GIVE_UP_TICKS: u32 = 100;
-/// Bytes of a snapshot that is taken in: more than the topology may ever have.
+/// The largest snapshot that a member accepts. It is more than the topology can ever need.
 pub const SNAPSHOT_BYTES_MAX: u64 = 512 << 20;
-/// Ticks after which a snapshot that does not go on is forgotten by its receiver.
+/// Ticks without progress after which the receiver discards a partial snapshot.
 const FORGET_TICKS: u32 = 4 * GIVE_UP_TICKS;
 
-/// A snapshot on its way out.
+/// A snapshot that is being sent to one member.
 struct Outgoing {
-    /// The message that brings it, without the data.
+    /// The Raft message that carries the snapshot, without the snapshot's data.
     message: RaftMessage,
     data: Vec<u8>,
     checksum: u32,
     sent: u64,
     acknowledged: u64,
-    /// The last chunk was sent, which matters where it is an empty one.
+    /// The last chunk has been sent. The byte count cannot show that if the chunk is empty.
     complete: bool,
     idle_ticks: u32,
 }
 
-/// What is under way, by receiver.
+/// The snapshots that are being sent, by receiver id.
 #[derive(Default)]
 pub(super) struct Senders {
     outgoing: BTreeMap<u64, Outgoing>,
     budget_bytes: u64,
 }
 
-/// What became of a snapshot.
+/// The state of a snapshot transfer after a progress report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     GoesOn,
@@ -71,7 +71,7 @@ impl Senders {
         self.outgoing.insert(to, outgoing);
     }
 
-    /// The receiver says how far it is.
+    /// Handles a receiver's report of how many bytes it has received.
     pub(super) fn progress(&mut self, from: u64, progress: &SnapshotProgress) -> Option<Fate> {
         let outgoing = self.outgoing.get_mut(&from)?;
         if key_of(&outgoing.message) != (progress.index, progress.term) {
@@ -85,7 +85,7 @@ impl Senders {
             outgoing.acknowledged = progress.received_bytes;
             outgoing.idle_ticks = 0;
         } else if progress.received_bytes < outgoing.acknowledged {
-            // It was restarted and has to begin again.
+            // The receiver was restarted, so sending resumes from the position that it reports.
             outgoing.acknowledged = progress.received_bytes;
             outgoing.sent = progress.received_bytes;
             outgoing.complete = false;
@@ -93,7 +93,7 @@ impl Senders {
         Some(Fate::GoesOn)
     }
 
-    /// Members whose snapshots do not get on, to be forgotten; the budget of the next tick begins.
+    /// Drops stalled transfers and returns their receivers. Also renews the byte budget for the next tick.
     pub(super) fn tick(&mut self) -> Vec<u64> {
         self.budget_bytes = TICK_BYTES;
         for outgoing in self.outgoing.values_mut() {
@@ -112,7 +112,7 @@ impl Senders {
         lost
     }
 
-    /// The chunks that may leave now.
+    /// The chunks that may be sent now, each with its receiver's id.
     pub(super) fn chunks(&mut self) -> Vec<(u64, SnapshotChunk)> {
         let mut chunks = Vec::new();
         for (to, outgoing) in &mut self.outgoing {
@@ -143,13 +143,13 @@ impl Senders {
         chunks
     }
 
-    /// This member leads no more.
+    /// Drops all transfers, because this member is no longer the leader.
     pub(super) fn clear(&mut self) {
         self.outgoing.clear();
     }
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being received.
 struct Incoming {
     message: RaftMessage,
     total_bytes: u64,
@@ -158,7 +158,7 @@ struct Incoming {
     idle_ticks: u32,
 }
 
-/// Puts one snapshot together.
+/// Reassembles one snapshot from its chunks.
 #[derive(Default)]
 pub(super) struct Receiver {
     incoming: Option<Incoming>,
@@ -216,7 +216,7 @@ impl Receiver {
         (progress(received), Some(message))
     }
 
-    /// Forgets a snapshot that does not go on.
+    /// Discards a partial snapshot whose transfer has stalled.
     pub(super) fn tick(&mut self) {
         if let Some(incoming) = &mut self.incoming {
             incoming.idle_ticks += 1;
@@ -253,7 +253,7 @@ mod tests {
         }
     }
 
-    /// Carries chunks and answers; `lose` says which of them do not arrive. Returns the snapshot and the bytes it took.
+    /// Transfers a snapshot, dropping the messages that `lose` selects. Returns the snapshot and the bytes sent.
     fn carry(bytes: usize, mut lose: impl FnMut(usize) -> bool) -> (Option<RaftMessage>, usize) {
         let (mut senders, mut receiver) = (Senders::default(), Receiver::default());
         senders.start(message(bytes));
@@ -281,20 +281,20 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_arrives_whole_whatever_is_lost() {
+    fn a_snapshot_arrives_complete_even_if_chunks_or_replies_are_lost() {
         for bytes in [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 5 << 20] {
             let (whole, carried) = carry(bytes, |_| false);
             assert_eq!(whole, Some(message(bytes)), "{bytes}");
             assert_eq!(carried, bytes, "nothing twice");
             let (whole, carried) = carry(bytes, |number| number % 3 == 1);
             assert_eq!(whole, Some(message(bytes)), "{bytes} with losses");
-            // It goes on from where it was, not from the start.
+            // After a loss the transfer resumes where it was, not from the start.
             assert!(carried <= 12 * bytes.max(CHUNK_BYTES), "{carried}");
         }
     }
 
     #[test]
-    fn a_damaged_snapshot_is_not_taken() {
+    fn a_snapshot_with_a_wrong_checksum_is_rejected() {
         let (mut senders, mut receiver) = (Senders::default(), Receiver::default());
         senders.start(message(100));
         senders.tick();
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_never_answers_is_given_up() {
+    fn a_snapshot_transfer_is_abandoned_if_the_receiver_never_answers() {
         let mut senders = Senders::default();
         senders.start(message(10 << 20));
         let mut bytes = 0;

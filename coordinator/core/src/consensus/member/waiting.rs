@@ -8,15 +8,15 @@ use vt_proto::epoch::Revision;
 use super::{Output, ReadError, Token, WriteError};
 use crate::log::refusal::Refusal;
 
-/// Writers that wait at one time; each holds a proposal that is not committed yet.
+/// The maximum number of waiting writes. Each has a proposal that is not committed yet.
 const WRITES_WAITING_MAX: usize = 8_192;
 /// How long a write may wait for its outcome: longer than an election, so that most are answered.
 const WRITE_PATIENCE_MS: u64 = 6_000;
-/// Readers that wait at one time.
+/// The maximum number of waiting reads.
 const READS_WAITING_MAX: usize = 8_192;
 /// How long a read may wait for a majority.
 const READ_PATIENCE_MS: u64 = 5_000;
-/// After so long without an answer the question is asked again: it, or the answer, or the leader may be lost.
+/// A read index request is repeated after this long without a reply: the request, reply or leader may be lost.
 const ASK_AGAIN_MS: u64 = 200;
 
 #[derive(Clone, Copy)]
@@ -25,7 +25,7 @@ struct Writer {
     since_ms: u64,
 }
 
-/// Writers by request id.
+/// The callers that wait for the outcome of a write, by request id.
 #[derive(Default)]
 pub(super) struct Writes {
     waiting: BTreeMap<String, Vec<Writer>>,
@@ -71,7 +71,7 @@ impl Writes {
         }
     }
 
-    /// Answers those who waited too long: their proposals may be lost.
+    /// Fails the writes that have timed out with an unknown outcome, because their proposals may be lost.
     pub(super) fn tick(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
         self.waiting.retain(|_, writers| {
             writers.retain(|writer| {
@@ -103,19 +103,19 @@ struct Round {
     readers: Vec<WaitingRead>,
 }
 
-/// Readers, by how far the confirmation is. One question serves all that wait when it is asked.
+/// The pending reads, by stage of confirmation. One read index request serves all reads that wait when it is sent.
 pub(super) struct Reads {
     waiting: Vec<WaitingRead>,
     rounds: VecDeque<Round>,
     confirmed: Vec<(u64, Vec<WaitingRead>)>,
-    /// Makes contexts different from those of other members and of earlier lives.
+    /// A prefix that makes request contexts differ from those of other members and of earlier runs.
     life: Vec<u8>,
     last_context: u64,
     count: usize,
 }
 
 impl Reads {
-    /// `seed` is different in each life of a member.
+    /// `seed` must be different each time the member starts.
     pub(super) fn new(id: u64, seed: u64) -> Self {
         let mut life = id.to_be_bytes().to_vec();
         life.extend(seed.to_be_bytes());
@@ -149,7 +149,7 @@ impl Reads {
         });
     }
 
-    /// The context of a new question, if anybody waits for one.
+    /// Starts a read index request if any read is waiting, and returns its context.
     pub(super) fn begin_round(&mut self, now_ms: u64) -> Option<Vec<u8>> {
         if self.waiting.is_empty() {
             return None;
@@ -165,7 +165,7 @@ impl Reads {
         Some(context)
     }
 
-    /// The question with this context, and those asked before it, may be answered at `index`.
+    /// Notes that the reads of this request, and of all earlier ones, may be answered once `index` is applied.
     pub(super) fn confirmed(&mut self, context: &[u8], index: u64) {
         let Some(position) = self.rounds.iter().position(|r| r.context == context) else {
             return;
@@ -175,7 +175,7 @@ impl Reads {
         }
     }
 
-    /// Who may look at a state at `applied`.
+    /// Answers the confirmed reads whose index is at most `applied`.
     pub(super) fn answer(&mut self, applied: u64, outputs: &mut Vec<Output>) {
         if self.confirmed.is_empty() {
             return;
@@ -193,7 +193,7 @@ impl Reads {
         }
     }
 
-    /// Asks again what was not answered for a while, and answers those who waited too long.
+    /// Repeats the read index requests that got no reply, and fails the reads that have timed out.
     pub(super) fn tick(&mut self, now_ms: u64, outputs: &mut Vec<Output>) {
         while let Some(round) = self
             .rounds
@@ -207,7 +207,7 @@ impl Reads {
         });
     }
 
-    /// Answers those who wait for something that only a leader knows.
+    /// Fails the reads that need data that only the leader has.
     pub(super) fn fail_of_leader(&mut self, error: &ReadError, outputs: &mut Vec<Output>) {
         self.fail(error, outputs, |reader| reader.of_leader);
     }

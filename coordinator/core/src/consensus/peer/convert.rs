@@ -11,7 +11,7 @@ use vt_proto::wire;
 
 use super::MemberChange;
 
-/// A message that the library must not see.
+/// Why an incoming message is invalid and must not be passed to the Raft library.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     #[error("message type {0} is not one that members send each other")]
@@ -26,8 +26,8 @@ pub enum MessageError {
     Membership,
 }
 
-/// The types that travel between members, with their numbers on the wire. The others are the library's own affairs, or
-/// are not used: nobody forwards proposals.
+/// The message types that members exchange, with their numbers on the wire. The others are internal to the library, or
+/// unused because proposals are never forwarded.
 const TYPES: &[(MessageType, u32)] = &[
     (MessageType::MsgAppend, 1),
     (MessageType::MsgAppendResponse, 2),
@@ -45,10 +45,10 @@ const TYPES: &[(MessageType, u32)] = &[
 
 /// The type of an entry that carries a command.
 pub const NORMAL_ENTRY: u32 = 0;
-/// The type of an entry that changes who is in the group.
+/// The type of an entry that changes the group's membership.
 pub const MEMBERSHIP_ENTRY: u32 = 2;
 
-/// The library carries the context of a read in an entry that is none; on the wire it stands in the context.
+/// Whether this is a read index message. The library puts its context in a dummy entry; the wire format has a field.
 fn is_read(message_type: MessageType) -> bool {
     matches!(
         message_type,
@@ -63,7 +63,7 @@ pub(super) fn message_to_wire(message: &Message) -> wire::RaftMessage {
     let entries = message.entries.iter().filter(|_| !is_read);
     let read = message.entries.first().filter(|_| is_read);
     wire::RaftMessage {
-        // Zero is refused by the receiver.
+        // An unknown type is sent as 0, which the receiver refuses.
         message_type: number(message.get_msg_type()).unwrap_or(0),
         to: message.to,
         from: message.from,
@@ -128,7 +128,7 @@ pub(super) fn message_from_wire(message: wire::RaftMessage) -> Result<Message, M
     Ok(out)
 }
 
-/// Entries must continue the position that the message names, with terms that never fall and never pass the sender's.
+/// Checks that entries follow the message's index without gaps, with terms that never fall or exceed the sender's.
 fn check_order(message: &wire::RaftMessage) -> Result<(), MessageError> {
     let mut index = message.index;
     let mut term = message.log_term;
@@ -188,7 +188,7 @@ pub(super) fn entry_from_wire(entry: wire::RaftEntry) -> Result<Entry, MessageEr
     Ok(out)
 }
 
-/// The library's form of the changes. No changes: to leave a joint group.
+/// Converts membership changes to the library's form. An empty list leaves a joint configuration.
 pub(super) fn membership_change(changes: &[MemberChange]) -> ConfChangeV2 {
     let single = |change: &MemberChange| {
         let mut single = ConfChangeSingle::default();
@@ -202,7 +202,7 @@ pub(super) fn membership_change(changes: &[MemberChange]) -> ConfChangeV2 {
         single
     };
     let mut change = ConfChangeV2::default();
-    // The library forgets to leave a joint group if its leader is lost in between: whoever leads does it himself.
+    // The library does not leave a joint configuration if the leader changes meanwhile, so leaders do that explicitly.
     change.set_transition(match changes.len() {
         0 | 1 => ConfChangeTransition::Auto,
         _ => ConfChangeTransition::Explicit,
@@ -211,7 +211,7 @@ pub(super) fn membership_change(changes: &[MemberChange]) -> ConfChangeV2 {
     change
 }
 
-/// The changes in an entry that the library or [`entry_from_wire`] made.
+/// Decodes the membership changes in an entry that the library or [`entry_from_wire`] made.
 pub(super) fn changes_of(entry: &Entry) -> Vec<MemberChange> {
     let mut change = ConfChangeV2::default();
     if change.merge_from_bytes(&entry.data).is_err() {

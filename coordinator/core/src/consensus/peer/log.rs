@@ -14,16 +14,16 @@ use super::{LogStart, PeerError, Stored, convert};
 pub(super) struct MemoryLog {
     hard_state: HardState,
     conf_state: ConfState,
-    /// Made for members that are far behind, while there are any.
+    /// A snapshot for members that are far behind. It is kept only while one needs it.
     snapshot: Option<Snapshot>,
-    /// The library looked for a snapshot in vain.
+    /// The library has asked for a snapshot, and no suitable one was available.
     wanted: Cell<bool>,
     start: LogStart,
     entries: VecDeque<Entry>,
     bytes: u64,
 }
 
-/// What an entry takes in memory beside its data.
+/// The bytes that an entry takes in memory besides its data.
 const ENTRY_BYTES: u64 = 96;
 
 fn size_of(entry: &Entry) -> u64 {
@@ -37,7 +37,7 @@ impl MemoryLog {
         };
         let entries = stored.entries.into_iter().map(convert::entry_from_wire);
         let entries: VecDeque<Entry> = entries.collect::<Result<_, _>>().map_err(invalid)?;
-        // Without a snapshot this member was never told who is in the group.
+        // Without a snapshot, this member does not know the group's membership yet.
         let conf_state = stored.snapshot.map(|mut snapshot| {
             snapshot.data = Vec::new();
             let snapshot = convert::snapshot_from_wire(snapshot);
@@ -54,12 +54,12 @@ impl MemoryLog {
         })
     }
 
-    /// Bytes of all entries, about.
+    /// The approximate size of all entries, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The index up to which entries must go so that at most so many bytes stay.
+    /// The index up to which entries must be dropped so that at most `bytes_max` remain.
     pub(super) fn index_leaving_bytes(&self, bytes_max: u64) -> u64 {
         let mut kept = 0;
         let beyond = self.entries.iter().rev().find(|entry| {
@@ -129,12 +129,12 @@ impl MemoryLog {
         snapshot
     }
 
-    /// Whether the library looked for a snapshot and there was none that would do.
+    /// Whether the library has asked for a snapshot and no suitable one was available.
     pub(super) fn wants_snapshot(&self) -> bool {
         self.wanted.get()
     }
 
-    /// Holds a snapshot ready for members that are far behind; none when nobody is.
+    /// Keeps a snapshot for members that are far behind. None releases it when no member needs it.
     pub(super) fn hold_snapshot(&mut self, snapshot: Option<Snapshot>) {
         self.wanted.set(false);
         self.snapshot = snapshot;
@@ -211,7 +211,7 @@ impl Storage for MemoryLog {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A member takes only a snapshot in whose group it is.
+        // A member accepts only a snapshot whose membership includes it.
         let fits = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();
             let group = metadata.get_conf_state();

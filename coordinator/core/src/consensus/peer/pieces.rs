@@ -8,7 +8,7 @@ use vt_proto::wire::RaftMessage;
 
 use super::MESSAGE_BYTES_MAX;
 
-/// The message, or several that say the same one after the other, each with few entries or with a single large one.
+/// Splits a message into equivalent consecutive messages, each with a few entries or a single large one.
 pub(super) fn pieces(message: RaftMessage) -> Vec<RaftMessage> {
     let (mut pieces, mut rest) = (Vec::new(), message);
     while let Some(at) = first_too_many(&rest) {
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_follow_each_other_and_fit() {
+    fn a_large_append_message_is_split_into_consecutive_messages_within_the_size_limit() {
         let entry = |(index, kib): (u64, usize)| RaftEntry {
             index,
             term: index / 3,

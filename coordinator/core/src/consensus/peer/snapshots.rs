@@ -6,7 +6,7 @@ use super::{ELECTION_TICKS, Peer};
 
 /// Ticks after which a snapshot that was sent and never answered counts as lost and is sent again.
 pub(super) const SNAPSHOT_ANSWER_TICKS: u32 = 200;
-/// Ticks for which a snapshot is held ready that nobody receives: a member that needs it asks with its next heartbeat.
+/// Ticks for which an unused snapshot is kept. A member that needs it asks for it with its next heartbeat reply.
 const SNAPSHOT_IDLE_TICKS: u32 = 4 * ELECTION_TICKS as u32;
 
 impl Peer {

@@ -4,20 +4,20 @@ use vt_proto::wire::{RaftConfState, RaftEntry, RaftHardState, RaftSnapshot};
 
 use super::PeerError;
 
-/// The entry before the first one in the log: all up to it are in the snapshot.
+/// The index and term of the entry just before the log's first one. The snapshot covers all entries up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStart {
     pub index: u64,
     pub term: u64,
 }
 
-/// Everything that is on disk.
+/// All Raft data that a member has on disk.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stored {
     pub hard_state: RaftHardState,
     pub snapshot: Option<RaftSnapshot>,
     pub start: LogStart,
-    /// Without gap, from `start.index + 1`.
+    /// The log entries, without gaps, starting at `start.index + 1`.
     pub entries: Vec<RaftEntry>,
 }
 
@@ -26,11 +26,11 @@ pub struct Stored {
 pub struct Batch {
     pub hard_state: Option<RaftHardState>,
     pub snapshot: Option<RaftSnapshot>,
-    /// All entries go away.
+    /// Deletes all log entries.
     pub reset: bool,
-    /// Entries up to here go away.
+    /// Deletes the log entries up to this position.
     pub start: Option<LogStart>,
-    /// Replace all entries from the first of them on.
+    /// New entries. They replace all stored entries from the index of the first one on.
     pub entries: Vec<RaftEntry>,
 }
 
@@ -39,7 +39,7 @@ impl Batch {
         *self == Self::default()
     }
 
-    /// One batch that does what this one and then the later one do.
+    /// Merges a later batch into this one. The result has the effect of writing both in order.
     pub fn merge(&mut self, later: Batch) {
         self.hard_state = later.hard_state.or(self.hard_state);
         self.snapshot = later.snapshot.or_else(|| self.snapshot.take());
@@ -63,7 +63,7 @@ impl Batch {
 const BOOTSTRAP_TERM: u64 = 1;
 
 impl Stored {
-    /// What each of the first members of a group begins with: the same state at `index`, and who is in the group.
+    /// The initial data of each founding member of a group: the same state at `index`, and the list of voters.
     pub fn bootstrap(voters: Vec<u64>, index: u64, state: Vec<u8>) -> Self {
         Self {
             hard_state: RaftHardState {
@@ -88,7 +88,7 @@ impl Stored {
         }
     }
 
-    /// The same as changes, for an empty disk.
+    /// Converts the data into a batch that writes all of it to an empty disk.
     pub fn into_batch(self) -> Batch {
         Batch {
             hard_state: Some(self.hard_state),
@@ -104,7 +104,7 @@ impl Stored {
         self.entries.last().map_or(self.start.index, |e| e.index)
     }
 
-    /// What is on disk after the batch.
+    /// Applies a batch, with the same result as writing it to disk.
     pub fn apply(&mut self, batch: &Batch) {
         if let Some(hard_state) = batch.hard_state {
             self.hard_state = hard_state;
@@ -125,7 +125,7 @@ impl Stored {
         }
     }
 
-    /// The same with a commit index that covers the snapshot; an error if it does not fit together.
+    /// Raises the commit index to cover the snapshot. Fails if the stored data is inconsistent.
     pub(super) fn repaired(mut self) -> Result<Self, PeerError> {
         let refuse = |reason: String| Err(PeerError::Stored { reason });
         let snapshot_index = self.snapshot.as_ref().map_or(0, |s| s.index);
@@ -193,8 +193,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_merged_batch_does_what_the_batches_do(batches in vec(batch(), 1..6)) {
-            // As the log does it: without gaps, and its start only grows.
+        fn a_merged_batch_has_the_same_effect_as_its_batches_applied_in_order(batches in vec(batch(), 1..6)) {
+            // Uses only batches that a real log could write: entries have no gaps, and the log's start only grows.
             let mut one_by_one = Stored::default();
             let mut merged = Batch::default();
             for mut batch in batches {

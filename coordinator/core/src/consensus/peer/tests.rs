@@ -8,7 +8,7 @@ use super::{snapshots::SNAPSHOT_ANSWER_TICKS, *};
 struct Member {
     peer: Peer,
     disk: Stored,
-    /// Handed out and not on disk, oldest first.
+    /// The `Ready` values whose batches are not on disk yet, oldest first.
     writing: VecDeque<Ready>,
     /// The applied "state": the data of all entries.
     state: Vec<Vec<u8>>,
@@ -21,7 +21,7 @@ struct World {
     network: VecDeque<wire::RaftMessage>,
     cut: BTreeSet<u64>,
     lose_snapshots: bool,
-    /// Every how many rounds disks finish writing.
+    /// Disks complete their writes once in this many rounds.
     disk_every: u64,
     rounds: u64,
     trace: String,
@@ -175,7 +175,7 @@ impl World {
 }
 
 #[test]
-fn groups_elect_and_replicate() {
+fn groups_of_one_three_and_five_elect_a_leader_and_replicate_entries() {
     for size in [1, 3, 5] {
         let mut world = World::new(size, 7);
         world.propose(1);
@@ -202,7 +202,7 @@ fn the_same_seed_gives_the_same_history() {
 }
 
 #[test]
-fn another_leader_takes_over_and_the_old_one_steps_down() {
+fn an_isolated_leader_steps_down_and_another_member_is_elected() {
     let mut world = World::new(3, 3);
     world.propose(1);
     let old = world.leader();
@@ -222,7 +222,7 @@ fn another_leader_takes_over_and_the_old_one_steps_down() {
 }
 
 #[test]
-fn what_is_committed_survives_a_crash_of_all() {
+fn committed_entries_survive_a_crash_of_all_members() {
     for disk_every in [1, 3] {
         let mut world = World::new(3, 11);
         world.disk_every = disk_every;
@@ -241,7 +241,7 @@ fn what_is_committed_survives_a_crash_of_all() {
 }
 
 #[test]
-fn nothing_is_committed_that_is_not_on_two_of_three_disks() {
+fn an_entry_is_not_committed_until_it_is_on_two_of_three_disks() {
     let mut world = World::new(3, 5);
     let leader = world.leader();
     world.disk_every = u64::MAX;
@@ -341,7 +341,7 @@ fn reads_wait_for_a_majority() {
 }
 
 #[test]
-fn another_member_reads_by_asking_the_leader() {
+fn a_follower_gets_its_read_index_from_the_leader() {
     let mut world = World::new(3, 17);
     world.propose(1);
     let leader = world.leader();
@@ -362,7 +362,7 @@ fn another_member_reads_by_asking_the_leader() {
     assert_eq!(read(&mut world, 8), []);
 }
 
-/// Proposes the change where the leader is, and waits until it is applied everywhere.
+/// Proposes the membership change on the leader, and waits until all members have applied it.
 fn change(world: &mut World, changes: &[MemberChange]) {
     let leader = world.leader();
     let peer = &mut world.members.get_mut(&leader).unwrap().peer;
@@ -381,7 +381,7 @@ fn membership(voters: &[u64], learners: &[u64]) -> Membership {
 }
 
 #[test]
-fn members_come_and_go() {
+fn members_can_be_added_and_removed() {
     let mut world = World::new(3, 21);
     world.propose(1);
     let leader = world.leader();
@@ -403,7 +403,7 @@ fn members_come_and_go() {
     assert_eq!(peer.membership(), membership(&[1, 2, 3], &[4]));
     assert_eq!(world.members[&4].state.concat(), [1], "by a snapshot");
     assert!(world.members[&4].disk.snapshot.is_some());
-    // Both at once, by a joint group that is left by a change of its own.
+    // Adds one voter and removes another at once. Leaving the joint configuration takes a separate change.
     let both = [MemberChange::AddVoter(4), MemberChange::Remove(leaves)];
     change(&mut world, &both);
     let joint = world.members[&leader].peer.membership();
@@ -417,7 +417,7 @@ fn members_come_and_go() {
         let found = world.members[id].peer.membership();
         assert_eq!(found, membership(&voters, &[]), "{id}");
     }
-    // What was changed after the snapshot on disk is found again.
+    // Membership changes made after the stored snapshot survive a crash.
     for id in &voters {
         world.crash(*id);
     }
@@ -429,7 +429,7 @@ fn members_come_and_go() {
 }
 
 #[test]
-fn a_second_change_of_membership_waits() {
+fn a_second_membership_change_is_refused_as_busy_while_one_is_pending() {
     let mut world = World::new(3, 23);
     let leader = world.leader();
     let peer = &mut world.members.get_mut(&leader).unwrap().peer;
@@ -459,7 +459,7 @@ fn leadership_is_handed_over() {
 }
 
 #[test]
-fn nonsense_from_outside_is_refused() {
+fn invalid_raft_messages_are_refused() {
     let mut world = World::new(3, 1);
     let good = wire::RaftMessage {
         message_type: 1,
@@ -511,7 +511,7 @@ fn nonsense_from_outside_is_refused() {
 }
 
 #[test]
-fn a_heartbeat_beyond_the_log_is_survived() {
+fn a_heartbeat_with_a_commit_index_beyond_the_log_does_not_panic() {
     let mut world = World::new(3, 1);
     let heartbeat = wire::RaftMessage {
         message_type: 6,
@@ -527,7 +527,7 @@ fn a_heartbeat_beyond_the_log_is_survived() {
 }
 
 #[test]
-fn proposals_are_bounded() {
+fn proposals_are_limited_in_size_and_in_total_uncommitted_bytes() {
     let mut world = World::new(1, 1);
     let leader = world.leader();
     let peer = &mut world.members.get_mut(&leader).unwrap().peer;
@@ -543,7 +543,7 @@ fn proposals_are_bounded() {
 }
 
 #[test]
-fn a_stored_log_that_does_not_fit_together_is_refused() {
+fn an_inconsistent_stored_log_is_refused() {
     let entry = |index| wire::RaftEntry {
         index,
         term: 1,

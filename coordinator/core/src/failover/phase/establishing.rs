@@ -15,7 +15,7 @@ use crate::failover::{
     table::Trigger,
 };
 
-/// In `Establishing`: the primary of the epoch is chosen and opens; it may die before.
+/// Decides in `Establishing`: waits for the chosen primary to accept writes, and handles its death before that.
 pub fn establishing(situation: &Situation<'_>) -> Verdict {
     let record = situation.record();
     let Some(primary) = &record.primary else {
@@ -56,7 +56,7 @@ pub fn establishing(situation: &Situation<'_>) -> Verdict {
         .unwrap_or_else(|| waiting_for(primary, report, "open"))
 }
 
-/// What keeps a tablet from what it is to do, in its own words.
+/// `Blocked` with the reason that the tablet itself reports, or `Wait` if it reports none.
 fn waiting_for(alias: &TabletAlias, report: Option<&Report>, what: &str) -> Verdict {
     match report.and_then(|report| report.blocked.as_ref()) {
         Some(blocked) => Verdict::Blocked(format!("{alias} cannot {what}: {blocked}")),

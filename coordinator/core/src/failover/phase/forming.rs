@@ -18,11 +18,11 @@ use crate::failover::{
 };
 use crate::log::moves::cloning_into;
 
-/// How long to wait for more tablets after the newest one, while only the least number is there.
+/// How long to wait for more tablets after the last one registered, while there are fewer than `ENOUGH_TABLETS`.
 pub const SETTLE_MS: u64 = 2_000;
-/// How long to wait for the primary of tablets that have followed one: the set was made after the copy from which the coordinators began again.
+/// How long to wait for the primary of tablets that already had one, in a set that is missing from a restored topology.
 pub const KNOWN_SETTLE_MS: u64 = 10_000;
-/// With so many tablets nobody waits for more.
+/// With this many running tablets, the first primary is chosen without waiting for more.
 pub const ENOUGH_TABLETS: usize = 3;
 
 /// In `Forming`: establish the first epoch when enough tablets run.
@@ -33,7 +33,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
     if state.follows.contains_key(&record.name) || cloning_into(state, &record.name).is_some() {
         return Verdict::Wait;
     }
-    // What it has may still grow.
+    // A tablet that still replicates from the old server may receive more transactions.
     let is_following = |it: &&Tablet| {
         let report = situation.answer(&it.alias);
         report.is_some_and(|report| report.followed.is_some())
@@ -69,7 +69,7 @@ pub fn forming(situation: &Situation<'_>) -> Verdict {
             "waiting a moment for these tablets' previous primary to report".to_owned(),
         );
     }
-    // Everybody who was registered is heard before a choice is made: the one that is missing might have the most.
+    // Every registered tablet must be running before the choice, because an absent one might have the newest data.
     if let Some(absent) = situation
         .promotable()
         .find(|tablet| !running.iter().any(|(alias, _)| **alias == tablet.alias))
@@ -113,7 +113,7 @@ fn choose(
     let has_all = |report: &Report| {
         position(report).is_some_and(|position| position.executed.contains(&maximum))
     };
-    // Whoever serves has everything, and goes on to write.
+    // A tablet that already serves as primary is preferred: it has all transactions, and keeps writing.
     let serving = running
         .iter()
         .filter(|(_, report)| report.serving.is_some())
@@ -136,7 +136,7 @@ fn choose(
             .iter()
             .map(|(alias, _)| (*alias).clone())
             .filter(|alias| alias != *primary)
-            // All may have acknowledged to one that serves, and may do so until they are told otherwise.
+            // If a primary already serves, any tablet may be acknowledging its writes, so all of them become ackers.
             .take(if serving.is_some() {
                 running.len()
             } else {
@@ -167,7 +167,7 @@ fn choose(
     Verdict::commit(situation, Trigger::TabletsGathered, record, event)
 }
 
-/// What came from an old server since the last epoch ended counts as kept of it. Replicas would take it for a lost tail otherwise.
+/// Adds what came from an old server to the last epoch's kept GTIDs. Replicas would otherwise treat it as lost writes.
 fn kept_up_to(record: &ReplicaSet, start: &GtidSet) -> Vec<FinishedEpoch> {
     let mut history = record.history.clone();
     if let Some(last) = history.last_mut() {

@@ -27,10 +27,10 @@ use crate::failover::{
     table::Trigger,
 };
 
-/// How long ackers may take to come back with intact data before the former primary is started to be read.
+/// How long to wait for ackers with intact data before the former primary is restarted so that it can be read.
 pub const REVEAL_AFTER_MS: u64 = 5_000;
 
-/// In `Revoking`: nobody is primary; collect who has stopped and what they have.
+/// Decides in `Revoking`, while there is no primary: collects which ackers have stopped, and their GTID sets.
 pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reason) -> Verdict {
     if restored::is_unknown(situation.record()) {
         return restored::raise(situation, previous);
@@ -56,7 +56,7 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
         maximum = other;
     }
     let Some(best) = able.first() else {
-        // Whoever has it may have more, which nobody kept; the former primary may have it without.
+        // Tablets that have these GTIDs may also have discarded ones. The former primary may have exactly these.
         let mut why_not = format!(
             "no reachable, promotable tablet has exactly the transactions {maximum}: bring back one that has them"
         );
@@ -91,8 +91,8 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
     establish(situation, previous, reason, &best.alias, maximum)
 }
 
-/// Where nobody can begin with all that was received: the most that somebody can begin with and that lacks nothing acknowledged. Whatever
-/// it lacks is with fewer ackers than had to acknowledge it, also if all that were not heard have it.
+/// If no candidate has all received GTIDs: the largest set that one has and that includes every acknowledged write. Any
+/// transaction outside it is on too few ackers to have been acknowledged, even if all silent ones have it.
 fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Option<GtidSet> {
     let record = situation.record();
     if restored::is_restored(record, previous) {
@@ -120,7 +120,7 @@ fn acknowledged_at_most(situation: &Situation<'_>, previous: &TabletAlias) -> Op
     sets.into_iter().find(enough)
 }
 
-/// What the former primary can begin with itself, once it is started to be read: everything that it ever acknowledged, and more.
+/// The GTIDs of the former primary, if it runs fenced and has `maximum`. They include every write that it acknowledged.
 fn own_data(
     situation: &Situation<'_>,
     previous: &TabletAlias,
@@ -132,7 +132,7 @@ fn own_data(
     own.contains(maximum).then(|| own.clone())
 }
 
-/// Whether the answers show every acknowledged write of the epoch that is revoked: from now on it only waits for a candidate.
+/// Whether all acknowledged writes of the revoked epoch are found, so that the failover only waits for a candidate.
 pub fn is_found(situation: &Situation<'_>) -> bool {
     let Phase::Revoking { previous, .. } = &situation.record().phase else {
         return false;
@@ -142,8 +142,8 @@ pub fn is_found(situation: &Situation<'_>) -> bool {
         && discovered(situation, previous).is_ok()
 }
 
-/// Lets the former primary be read when the ackers' data do not suffice. Late, because its start commits what nobody
-/// acknowledged: then nothing of it can be cut any more, and if another becomes primary after all it needs a copy.
+/// Restarts the former primary to read it, if the ackers' data is not enough. This is done late, because the start
+/// commits its unacknowledged writes. They cannot be cut off then, so it needs a clone if another tablet is promoted.
 fn reveal_previous(situation: &Situation<'_>, previous: &TabletAlias, why_not: String) -> Verdict {
     let record = situation.record();
     let ended = situation.answer(previous).filter(|report| {
@@ -169,7 +169,7 @@ fn reveal_previous(situation: &Situation<'_>, previous: &TabletAlias, why_not: S
     Verdict::commit(situation, Trigger::DataMissing, record, event)
 }
 
-/// Whether no transaction of the epoch before can get an OK any more.
+/// Whether no transaction of the previous epoch can be acknowledged to a client any more.
 fn is_old_epoch_over(situation: &Situation<'_>, previous: &TabletAlias) -> bool {
     let record = situation.record();
     let needed = needed(record, previous);
@@ -179,13 +179,13 @@ fn is_old_epoch_over(situation: &Situation<'_>, previous: &TabletAlias) -> bool 
         .filter_map(|acker| situation.last_report(acker))
         .filter(|report| has_stopped(situation, previous, report))
         .count();
-    // Of a restored set nobody knows for certain who the former primary was.
+    // After a topology restore the former primary is not known for certain, so fencing it is not enough.
     stopped >= needed
         || (!restored::is_restored(record, previous) && is_fenced(situation, previous))
 }
 
-/// Whether the tablet acknowledges nothing of the epoch before any more. In a restored set the one that is fenced is among those who
-/// may have acknowledged: then it must not replicate either.
+/// Whether the tablet can no longer acknowledge writes of the previous epoch. After a topology restore, the fenced
+/// primary counts as a possible acker too, so it must not be replicating either.
 fn has_stopped(situation: &Situation<'_>, previous: &TabletAlias, report: &Report) -> bool {
     let epoch = situation.record().epoch;
     let is_fenced = report.promised >= epoch && report.fenced.is_some_and(|fenced| fenced >= epoch);
@@ -208,7 +208,7 @@ fn needed(record: &ReplicaSet, previous: &TabletAlias) -> usize {
     }
 }
 
-/// Whether the former primary itself cannot acknowledge: fenced, or dead with the promise that keeps its guard from a start.
+/// Whether the former primary cannot confirm writes: it is fenced, or down with a promise that prevents a restart.
 fn is_fenced(situation: &Situation<'_>, previous: &TabletAlias) -> bool {
     let epoch = situation.record().epoch;
     situation.last_report(previous).is_some_and(|report| {
@@ -220,7 +220,7 @@ fn is_fenced(situation: &Situation<'_>, previous: &TabletAlias) -> bool {
     })
 }
 
-/// The set that has every acknowledged write, or who is missing to know it.
+/// The GTID set that includes every acknowledged write. The error says which tablets are needed to determine it.
 fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidSet, String> {
     let record = situation.record();
     let needed = needed(record, previous);
@@ -239,7 +239,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
             false => received(situation, report),
         })
         .collect();
-    // One of them was primary: what it wrote itself it did not receive.
+    // One of these tablets was the primary, whose own writes are in its executed set but not in its received set.
     let unions: Vec<GtidSet> = stopped
         .iter()
         .filter_map(|report| report.gtid.as_ref())
@@ -253,8 +253,8 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
             missing(situation)
         ));
     }
-    // The former primary's own data have every write that it ever acknowledged, and perhaps more. Amnesia is about relay
-    // logs; what it wrote itself was on disk before it answered.
+    // The former primary has every write that it acknowledged, and perhaps more. `amnesiac` is ignored here: it
+    // concerns relay logs, and the primary's own writes were on disk before it confirmed them.
     let own = situation
         .last_report(previous)
         .filter(|report| is_fenced_alive(situation, report))
@@ -270,7 +270,7 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     }
     let maximum = match (durability::maximum(&sets), own) {
         (Ok(maximum), _) => maximum,
-        // Some of them have what was kept of no epoch. It has what it acknowledged itself, and what its epoch began with.
+        // Some ackers have discarded GTIDs. The former primary has its epoch's start set and all acknowledged writes.
         (Err(_), Some(own)) if !is_restored && own.executed.contains(&record.start_gtid) => {
             return Ok(own.executed.clone());
         }
@@ -281,8 +281,8 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
             ));
         }
     };
-    // When the epoch before was never open, its ackers need not have its start, and the writes acknowledged earlier are
-    // within that start: nothing smaller may be taken, and with nothing of the epoch in any of them nothing larger need be.
+    // If the previous epoch never opened, its ackers may lack its start set, which has all earlier acknowledged writes.
+    // So the result must include that set, and need not be larger if no acker has a write of that epoch.
     let start = &record.start_gtid;
     let wanted = match start.contains(&maximum) {
         true => start.clone(),

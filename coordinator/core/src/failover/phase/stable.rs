@@ -10,14 +10,14 @@ use crate::failover::{
     writes,
 };
 
-/// In `Stable`: the primary serves, unless it is dead.
+/// Decides in `Stable`: handles the primary's death, or else maintains the running primary and its ackers.
 pub fn stable(situation: &Situation<'_>) -> Verdict {
     let Some(primary) = &situation.record().primary else {
         return Verdict::Blocked("the replica set's record has no primary".to_owned());
     };
     match death(situation, primary) {
         Some(death) => match answer_death(situation, primary, &death) {
-            // It may live, and lack only those who acknowledge.
+            // The primary may be alive and only lack ackers, so a change of ackers is tried first.
             Verdict::Blocked(why) => match ackers(situation, primary) {
                 commit @ Verdict::Commit { .. } => commit,
                 _ => Verdict::Blocked(why),
@@ -31,7 +31,7 @@ pub fn stable(situation: &Situation<'_>) -> Verdict {
     }
 }
 
-/// Another acker may be what commits wait for, so it comes before the alarm.
+/// Decides for a live primary. Adding an acker comes before the alarm, because commits may be waiting for one.
 fn alive(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     if !situation.is_held()
         && let Some(hand_over) = writes::hand_over(situation, primary)
@@ -51,8 +51,8 @@ fn alive(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     }
 }
 
-/// One that is lost leaves, one that was locked out and has stopped may connect again, one that is level comes, one that needs a copy gets
-/// it, a stricter policy takes its next step: one thing at a time.
+/// Takes one step at a time: removes a lost acker, readmits a locked-out tablet that has stopped, adds a caught-up
+/// replica, unblocks a clone, or advances a stricter policy.
 fn ackers(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let record = situation.record();
     if record.raising.is_some_and(|raising| raising.ordered) {

@@ -23,16 +23,16 @@ use crate::failover::{
 };
 use crate::health::ANSWER_AGE_MS;
 
-/// A primary that closed this soon, for a candidate no further behind, waited for no long transaction at its end: the last ones are applied
-/// while the new epoch begins. Else they are waited for first, since one of them may take as long as the schema change that it is.
+/// If the primary became read-only within this time and the candidate lags no more, its last transactions are applied
+/// while the new epoch begins. Otherwise they are awaited first, because one may be a long schema change.
 const BRIEF_MS: u64 = 50;
 
-/// How long writes may be slowed for a candidate that has to catch up or to prepare. Slowed writers make progress; then they are held all the same.
+/// How long writes are slowed while the candidate catches up or prepares. After that they are held in any case.
 pub const APPROACH_MS: u64 = 1_000;
-/// What a candidate may still have to apply when writes are held: about as much as arrives at the pace of slowed writers.
+/// The backlog that a candidate may have when writes are held: about what arrives while writers are slowed.
 pub const NEAR_TRANSACTIONS_MAX: u64 = 4;
 
-/// Whether it has applied almost all, and done beforehand what need not be done while writes are held.
+/// Whether the candidate has almost caught up, and has finished the preparations that can precede holding writes.
 fn is_near(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
     let asked = Generation(situation.set.revision.0);
     let report = situation.answer(candidate);
@@ -41,13 +41,13 @@ fn is_near(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
         && backlog(situation, candidate).is_some_and(|backlog| backlog <= NEAR_TRANSACTIONS_MAX)
 }
 
-/// Transactions that it received and has not applied.
+/// The number of transactions that the candidate has received but not applied.
 fn backlog(situation: &Situation<'_>, candidate: &TabletAlias) -> Option<u64> {
     let position = situation.answer(candidate).and_then(position)?;
     Some(position.received.subtract(&position.executed).count())
 }
 
-/// In `Switching`: hold writes when the candidate is near, hand over when both sides are ready, take it back when one is not in time.
+/// Decides in `Switching`: holds writes once the candidate is close, switches when both are ready, or rolls back.
 pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool) -> Verdict {
     let Some(primary) = &situation.record().primary else {
         return Verdict::Blocked("the replica set's record has no primary".to_owned());
@@ -55,13 +55,13 @@ pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool
     if let Some(death) = death(situation, primary) {
         return end(situation, primary, &death);
     }
-    // A new leader hears one after the other; writers do not wait long for a candidate.
+    // A new leader first waits for both tablets to report, but only briefly for the candidate, as writers are waiting.
     let is_yet_to_come = |alias| situation.health.is_yet_to_come(alias, situation.now);
     let is_recent = situation.phase_age_ms() <= ANSWER_AGE_MS;
     if is_yet_to_come(primary) || is_yet_to_come(candidate) && is_recent {
         return Verdict::Wait;
     }
-    // Once writes are held its lag is the time that it takes for the last of them.
+    // Once writes are held, the candidate's lag only reflects its last transactions, so it is not checked.
     let fitness = match holds {
         true => able(situation, primary, candidate),
         false => fit(situation, primary, candidate),
@@ -92,7 +92,7 @@ pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool
     }
 }
 
-/// Another epoch, or the old one as it was: writes are not held for somebody who may never come.
+/// Fails over, or rolls the switchover back if a failover is blocked, so that writes are not held indefinitely.
 fn end(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdict {
     match answer_death(situation, primary, death) {
         Verdict::Blocked(why) => take_back(situation, &why),
@@ -100,8 +100,8 @@ fn end(situation: &Situation<'_>, primary: &TabletAlias, death: &Death) -> Verdi
     }
 }
 
-/// The death of a primary that was to hand over: it cannot with its disk, or it is silent since and may have closed, and would not hear that
-/// it is to open again.
+/// Treats a primary that failed to hand over as dead if its disk is failing, or if its agent is silent: it may be
+/// read-only by now, and would not receive the order to accept writes again.
 fn could_not_hand_over(
     situation: &Situation<'_>,
     primary: &TabletAlias,
@@ -120,7 +120,7 @@ fn could_not_hand_over(
     })
 }
 
-/// Writes are slowed: hold them when the candidate is near, or has had its time.
+/// While writes are slowed: holds them once the candidate has almost caught up, or after `APPROACH_MS`.
 fn approach(situation: &Situation<'_>, candidate: &TabletAlias) -> Verdict {
     if !is_near(situation, candidate) && situation.phase_age_ms() <= APPROACH_MS {
         return Verdict::Wait;
@@ -141,7 +141,7 @@ fn approach(situation: &Situation<'_>, candidate: &TabletAlias) -> Verdict {
     Verdict::commit(situation, Trigger::CandidateNear, record, event)
 }
 
-/// Whether the primary became read-only under this very switchover: under a desired state made of the present record.
+/// Whether the primary became read-only for this switchover, under a desired state computed from the current record.
 fn is_demoted(situation: &Situation<'_>, report: &Report) -> bool {
     let asked = Generation(situation.set.revision.0);
     report.demoted.is_some_and(|demoted| demoted >= asked) && position(report).is_some()
@@ -197,7 +197,7 @@ fn hand_over(
         start_gtid: end.clone(),
         writer: writer_to_be(situation, candidate),
         restart_after: None,
-        // Whoever follows the old primary acknowledges nothing of another one.
+        // The locks end: a tablet that still replicates from the old primary cannot acknowledge the new one's writes.
         locked_out: BTreeSet::new(),
         given_up: 0,
         ..old.without_steps()
@@ -226,11 +226,11 @@ fn hand_over(
     }
 }
 
-/// Whether what the candidate has still to apply takes no longer than the hand-over itself.
+/// Whether applying the candidate's backlog takes no longer than the switchover itself.
 fn is_brief(situation: &Situation<'_>, candidate: &TabletAlias) -> bool {
     let report = situation.answer(candidate);
     let replication = report.and_then(|report| report.replication.as_ref());
-    // Without a lag nothing is being applied yet: it has only just arrived.
+    // No lag means that the backlog has only just arrived and is not being applied yet.
     let lag_ms = replication.and_then(|replication| replication.lag_ms);
     situation.phase_age_ms().max(lag_ms.unwrap_or(0)) <= BRIEF_MS
 }

@@ -146,7 +146,7 @@ fn operators_write_cells_keyspaces_with_their_shards_and_vschema_tables() {
     }
 }
 
-/// Why it is not written: said at once, or when it is applied.
+/// The refusal for these changes, whether it comes from validation or from applying the command.
 fn refusal(state: &State, changes: &[Change]) -> Refusal {
     let written = write_records(state, changes, "r", NOW)
         .and_then(|command| apply::apply(&mut state.clone(), 2, &command));
@@ -154,7 +154,7 @@ fn refusal(state: &State, changes: &[Change]) -> Refusal {
 }
 
 #[test]
-fn what_may_not_be_written_is_refused_with_the_way() {
+fn a_forbidden_write_is_refused_with_advice_on_what_to_do_instead() {
     let delete = |value: RecordValue| Change::delete(Revision(1), value.key());
     let long = "x".repeat(PROPOSAL_BYTES_MAX);
     let cases = [

@@ -11,10 +11,10 @@ use crate::{
     log::{state::State, vschema},
 };
 
-/// A sentence for each keyspace that has shards, lookup tables or sequences both on `set` and elsewhere.
+/// A warning for each keyspace that has shards, lookup tables or sequences both on `set` and elsewhere.
 pub fn split_by_restore(state: &State, set: &ReplicaSetName) -> Vec<String> {
     let all = vschema::of_cluster(state);
-    // The other replica sets of these keyspaces, if they are on both sides.
+    // The other replica sets of these keyspaces, if they have shards both on `set` and elsewhere.
     let others = |keyspaces: &[&KeyspaceName]| {
         let shards = keyspaces.iter().flat_map(|it| state.shards_in(it));
         let mut sets = BTreeSet::from_iter(shards.map(|it| &it.value.replica_set));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_of_one_set_names_the_keyspaces_that_it_splits() {
+    fn restoring_one_replica_set_warns_about_keyspaces_that_also_use_other_sets() {
         let mut state = State::default();
         for (keyspace, range, set) in [
             ("spread", "-80", "a"),

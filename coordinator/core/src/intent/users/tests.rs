@@ -40,7 +40,7 @@ fn grants(pairs: &[(&str, &str)]) -> Vec<(GrantScope, Rights)> {
     user(pairs).grants.into_iter().collect()
 }
 
-/// Carries a command out; what it told the audit.
+/// Applies a command, and returns the message of its audit event.
 fn done(state: &mut State, command: Result<Command, Refusal>) -> String {
     let command = command.unwrap();
     let index = state.applied + 1;
@@ -49,7 +49,7 @@ fn done(state: &mut State, command: Result<Command, Refusal>) -> String {
 }
 
 #[test]
-fn users_come_change_and_go() {
+fn users_can_be_created_altered_and_dropped() {
     let mut state = state();
     let made = create_user(&state, user(&[("shop", "read")]), "1", NOW);
     assert_eq!(done(&mut state, made), "user app may read in shop");
@@ -99,7 +99,7 @@ fn users_come_change_and_go() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_user_requests_are_refused() {
     let mut state = state();
     let made = create_user(&state, user(&[("shop", "read")]), "1", NOW);
     done(&mut state, made);
@@ -141,7 +141,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn tools_and_the_audit_see_no_hash() {
+fn password_hashes_appear_neither_in_public_records_nor_in_the_audit_log() {
     let state = state();
     let command = create_user(&state, user(&[]), "1", NOW).unwrap();
     let shown = format!("{command:?}");
@@ -176,7 +176,7 @@ fn names_of_internal_accounts_are_refused() {
 }
 
 #[test]
-fn rights_on_a_table_take_a_new_format() {
+fn table_level_rights_are_validated_and_need_a_newer_format() {
     let mut state = state();
     for (place, rights, words) in [
         ("shop.orders", "admin", "admin cannot be granted"),

@@ -12,7 +12,7 @@ use crate::log::{
     state::State,
 };
 
-/// Records as a command leaves them: present with a value, deleted without.
+/// The touched records as they will be after a command. None means deleted.
 pub(super) type After<'a> = BTreeMap<&'a RecordKey, Option<&'a RecordValue>>;
 
 /// Whether a record may go from `old` to `new`. None means that it does not exist.
@@ -24,7 +24,7 @@ pub fn validate_change(
     valid.map_err(Refusal::invalid)
 }
 
-/// Ids that the state hands out are used once, in order, and never again.
+/// Checks that a new record's id has not been used before. The state assigns ids in order and never reuses them.
 pub(super) fn check_id(state: &State, change: &Change) -> Result<(), Refusal> {
     let Some((id, next)) = state.numbering(&change.key) else {
         return Ok(());
@@ -39,7 +39,7 @@ pub(super) fn check_id(state: &State, change: &Change) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether the coordinators' group makes sense as the command leaves it, if it touches it at all.
+/// Checks that the coordinator records form a valid group after the command, if it changes any of them.
 pub(super) fn check_group(state: &State, after: &After<'_>) -> Result<(), Refusal> {
     let id_of = |key: &RecordKey| match key {
         RecordKey::Coordinator(id) => Some(*id),
@@ -64,8 +64,7 @@ pub(super) fn check_group(state: &State, after: &After<'_>) -> Result<(), Refusa
         .map_err(Refusal::invalid)
 }
 
-/// Whether every record that the command touches finds, after the command, the records that it names, and none goes that another
-/// one names.
+/// Checks references after the command: all records that a written one needs exist, and no deleted one is referenced.
 pub(super) fn check_references(state: &State, after: &After<'_>) -> Result<(), Refusal> {
     let mut held = None;
     for (key, value) in after {
@@ -88,7 +87,7 @@ pub(super) fn check_references(state: &State, after: &After<'_>) -> Result<(), R
     Ok(())
 }
 
-/// What is held, and the first record that holds it, as the command leaves them.
+/// Maps each record that cannot be deleted after the command to the first record that refers to it.
 fn holders(state: &State, after: &After<'_>) -> BTreeMap<RecordKey, RecordKey> {
     let mut holders = BTreeMap::new();
     state.each_hold(|by, holds| {

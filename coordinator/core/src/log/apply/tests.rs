@@ -80,7 +80,7 @@ fn command(id: &str, changes: Vec<Change>) -> Command {
     Command::new(id.to_owned(), changes, vec![event(id)])
 }
 
-/// Applies at the next index.
+/// Applies a command at the next log index.
 fn next(state: &mut State, command: &Command) -> Result<Revision, Refusal> {
     let index = state.applied + 1;
     apply(state, index, command)
@@ -106,7 +106,7 @@ fn key(value: &RecordValue) -> RecordKey {
 }
 
 #[test]
-fn a_command_is_applied_whole() {
+fn a_command_applies_all_its_changes_and_events_at_one_revision() {
     let state = shop();
     assert_eq!(state.revision_of(&key(&keyspace("shop"))), Revision(1));
     assert_eq!(state.revision_of(&key(&shard("shop", "main"))), Revision(1));
@@ -116,7 +116,7 @@ fn a_command_is_applied_whole() {
 }
 
 #[test]
-fn what_is_refused_changes_nothing_but_the_index_and_the_memory() {
+fn a_refused_command_changes_only_the_applied_index_and_the_stored_outcomes() {
     let put = |expected, value| Change::put(Revision(expected), value);
     let delete = |expected, value: &RecordValue| Change::delete(Revision(expected), key(value));
     let renamed = Change {
@@ -164,7 +164,7 @@ fn what_is_refused_changes_nothing_but_the_index_and_the_memory() {
 }
 
 #[test]
-fn a_conflict_says_what_was_found() {
+fn a_conflict_reports_the_expected_and_the_actual_revision() {
     let mut state = shop();
     let outcome = next(
         &mut state,
@@ -179,7 +179,7 @@ fn a_conflict_says_what_was_found() {
 }
 
 #[test]
-fn deleting_together_what_belongs_together_works() {
+fn records_that_refer_to_each_other_can_be_deleted_in_one_command() {
     let mut state = shop();
     let records = [
         keyspace("shop"),
@@ -197,7 +197,7 @@ fn deleting_together_what_belongs_together_works() {
 }
 
 #[test]
-fn a_repeated_request_returns_what_it_returned() {
+fn a_repeated_request_returns_its_first_outcome_and_changes_nothing() {
     let mut state = shop();
     let good = command("good", vec![Change::put(Revision::ZERO, keyspace("b"))]);
     let bad = command("bad", vec![Change::put(Revision(9), keyspace("b"))]);
@@ -209,7 +209,7 @@ fn a_repeated_request_returns_what_it_returned() {
 }
 
 #[test]
-fn request_ids_are_demanded_and_bounded() {
+fn an_empty_or_overlong_request_id_is_refused() {
     for id in [String::new(), "x".repeat(REQUEST_ID_LENGTH_MAX + 1)] {
         let mut state = shop();
         assert!(next(&mut state, &command(&id, Vec::new())).is_err());
@@ -218,7 +218,7 @@ fn request_ids_are_demanded_and_bounded() {
 }
 
 #[test]
-fn memory_of_requests_and_events_is_bounded() {
+fn the_numbers_of_stored_request_outcomes_and_audit_events_are_limited() {
     let mut state = State::new("test".to_owned());
     for index in 1..=(EVENTS_MAX as u64 + 10) {
         let outcome = apply(
@@ -235,13 +235,13 @@ fn memory_of_requests_and_events_is_bounded() {
 
 #[test]
 #[should_panic(expected = "comes after")]
-fn an_index_is_applied_once() {
+fn applying_the_same_log_index_twice_panics() {
     let mut state = shop();
     drop(apply(&mut state, 1, &command("again", Vec::new())));
 }
 
 #[test]
-fn losing_a_shard_or_tablet_shows_in_the_replica_set() {
+fn deleting_a_shard_or_tablet_raises_the_revision_of_its_replica_set() {
     for lost in [shard("shop", "main"), tablet("zone1-100", "main")] {
         let mut state = shop();
         let delete = Change::delete(Revision(1), lost.key());
@@ -303,7 +303,7 @@ fn ids_of_coordinators_are_never_used_again() {
 }
 
 #[test]
-fn a_coordinator_stays_in_its_directory_and_does_not_come_back() {
+fn a_coordinator_cannot_change_its_directory_or_return_after_leaving() {
     use Standing::{Leaving, Voter};
     let cases = [
         ("joins", true, ("", Voter), ("a", Voter)),
@@ -329,7 +329,7 @@ fn a_coordinator_stays_in_its_directory_and_does_not_come_back() {
 }
 
 #[test]
-fn phases_follow_the_protocol() {
+fn only_allowed_changes_of_phase_and_epoch_are_accepted() {
     let switching = || Phase::Switching {
         candidate: "zone1-101".parse().unwrap(),
         holds: true,

@@ -270,7 +270,7 @@ fn state() -> impl Strategy<Value = State> {
             state.put(Revision(revision), value);
         }
         (state.applied, state.next_event) = (numbers.0, numbers.1);
-        // An id that was handed out is below the next one.
+        // Every id in use must be below the next id.
         state.next_schema_change = state.next_schema_change.max(numbers.2);
         if !state.coordinators.is_empty() {
             state.format = format::NEWEST;
@@ -308,14 +308,14 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_refused_or_read_but_never_a_panic(bytes in vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in vec(any::<u8>(), 0..200)) {
         drop(decode_command(&bytes));
         drop(decode_state(&bytes));
     }
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_refused_with_an_error_that_names_its_version() {
     for version in [0, format::NEWEST + 1] {
         let message = wire::Command {
             version,
@@ -336,9 +336,9 @@ fn a_newer_format_is_refused_by_name() {
     );
 }
 
-/// Whoever reads the first format alone would take these records for others.
+/// A member that knows only the first format would misread these records.
 #[test]
-fn what_the_first_format_cannot_say_is_said_in_a_newer_one() {
+fn records_that_the_first_format_cannot_express_are_encoded_in_a_newer_one() {
     let plain = ReplicaSet {
         name: "main".parse().unwrap(),
         epoch: Epoch(1),
@@ -391,7 +391,7 @@ fn what_the_first_format_cannot_say_is_said_in_a_newer_one() {
 }
 
 #[test]
-fn another_state_has_another_hash() {
+fn different_states_have_different_hashes() {
     let state = State::new("test".to_owned());
     let mut other = state.clone();
     other.applied = 1;

@@ -53,7 +53,7 @@ impl Record for BackupPolicy {
     }
 }
 
-/// A record that is found by its replica set and its id.
+/// Implements `Record` for a kind whose key is a replica set's name and an id.
 macro_rules! of_a_set {
     ($kind:ident, $noun:literal, $command:literal) => {
         impl Record for $kind {

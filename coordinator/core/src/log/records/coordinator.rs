@@ -12,10 +12,10 @@ use vt_proto::{
 use super::{Concerns, Record};
 use crate::log::format;
 
-/// Members of one group, those that leave included. More make each write slower and nothing safer.
+/// The most members of a group, including leaving ones. More would slow each write without adding safety.
 pub const COORDINATORS_MAX: usize = 7;
 
-/// What must hold of all of them together, as a command leaves them.
+/// Checks the rules that apply to all coordinator records together, as they are after a command.
 pub(crate) fn check_group<'a>(group: impl Iterator<Item = &'a Coordinator>) -> Result<(), String> {
     let mut at: BTreeMap<&str, u64> = BTreeMap::new();
     let (mut count, mut stay) = (0, false);
@@ -74,7 +74,7 @@ impl Record for Coordinator {
         let Some(old) = old else {
             return Ok(());
         };
-        // What voted from one directory has promised things that another directory does not know.
+        // A member's votes are stored in its data directory, and another directory would not know them.
         if !old.directory_id.is_empty() && old.directory_id != new.directory_id {
             return refuse("it lives in another directory for good: add a new coordinator instead");
         }

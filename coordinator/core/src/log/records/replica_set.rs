@@ -44,7 +44,7 @@ impl Record for ReplicaSet {
     }
 }
 
-/// What must hold for a replica set at any time.
+/// Checks the rules that a replica set's record must meet at all times.
 fn validate_replica_set(set: &ReplicaSet) -> Result<(), String> {
     let refuse = |reason: &str| Err(format!("replica set {}: {reason}", set.name));
     if set.durability.acks() == 0 {
@@ -94,7 +94,7 @@ fn validate_replica_set(set: &ReplicaSet) -> Result<(), String> {
     }
 }
 
-/// Which phases may follow each other, within an epoch and into a later one.
+/// Checks that the new phase may follow the old one, within the same epoch or in a later one.
 fn validate_epoch(old: &ReplicaSet, new: &ReplicaSet) -> Result<(), String> {
     use Phase::{Establishing, Forming, Revoking, Stable, Switching};
     let refuse = |reason: String| Err(format!("replica set {}: {reason}", new.name));
@@ -106,9 +106,9 @@ fn validate_epoch(old: &ReplicaSet, new: &ReplicaSet) -> Result<(), String> {
     }
     let same_epoch = new.epoch == old.epoch;
     let legal = match (&old.phase, &new.phase) {
-        // A primaryship begins with an epoch of its own.
+        // Every new primary starts a new epoch.
         (Forming, Establishing) => !same_epoch,
-        // A restore from a backup begins the set again.
+        // A restore from a backup forms the replica set again.
         (_, Forming) if !same_epoch && !new.history.is_empty() => true,
         (Forming, Forming)
         | (Stable, Stable | Switching { .. })

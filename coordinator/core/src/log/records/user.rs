@@ -42,7 +42,7 @@ impl Record for User {
 }
 
 impl RecordValue {
-    /// As tools are shown it: without what only routers must know.
+    /// The record as tools may see it, with passwords and their hashes removed.
     #[must_use]
     pub fn without_secrets(self) -> Self {
         match self {

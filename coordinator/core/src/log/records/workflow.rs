@@ -13,7 +13,7 @@ impl Record for Workflow {
     const FORMAT: u32 = format::WORKFLOWS;
     const WRITTEN_BY: Option<&'static str> = Some("`vtctl workflow`");
 
-    /// It may concern several replica sets. Each of its changes also writes a shard of each.
+    /// A workflow may concern several replica sets. They are notified because each change also writes a shard of each.
     fn concerns(&self) -> Concerns<'_> {
         Concerns::NoSet
     }

@@ -24,7 +24,7 @@ pub fn incomplete<'a>(sources: Sources<'a>, set: &ReplicaSetName) -> Vec<&'a Tab
         Some((alias, copies.subtract(&position.executed)))
     };
     let all = Vec::from_iter(sources.members.of_set(set).filter_map(lacking));
-    // What every tablet lacks is of the other replica set, or a restore has discarded it.
+    // GTIDs that all tablets lack are ignored: they belong to the other replica set, or a restore discarded them.
     let behind = all
         .iter()
         .filter(|own| all.iter().any(|other| !other.1.contains(&own.1)));

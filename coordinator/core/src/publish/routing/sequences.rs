@@ -11,9 +11,9 @@ use crate::log::{
     vschema::{BESIDES, join},
 };
 
-/// The vschema with each such name completed, where exactly one other keyspace declares that sequence.
+/// Adds the keyspace to each unqualified sequence name in the vschema, if exactly one other keyspace declares it.
 pub(super) fn qualified(state: &State, document: String) -> String {
-    // This runs in the leader's loop, and parsing thousands of tables takes a while.
+    // Avoids parsing if all names are qualified: this runs in the leader's loop, and thousands of tables take a while.
     let mut values = document.split("\"sequence\"").skip(1);
     if values.all(|rest| rest.split('"').nth(1).is_some_and(|it| it.contains('.'))) {
         return document;

@@ -18,7 +18,7 @@ fn revisions(window: &Window, after: u64) -> Option<Vec<u64>> {
 }
 
 #[test]
-fn everything_after_a_revision_is_there_or_it_is_said() {
+fn the_window_returns_all_changes_after_a_revision_or_none_if_some_were_dropped() {
     let mut window = Window::starting_at(Revision(5));
     assert_eq!(revisions(&window, 5), Some(vec![]));
     assert_eq!(revisions(&window, 4), None);
@@ -39,7 +39,7 @@ fn everything_after_a_revision_is_there_or_it_is_said() {
 }
 
 #[test]
-fn it_is_bounded_by_count_and_by_bytes() {
+fn the_window_is_limited_by_count_and_by_bytes() {
     let mut window = Window::default();
     let last = ENTRIES_MAX as u64 + 10;
     for revision in 1..=last {
@@ -56,7 +56,7 @@ fn it_is_bounded_by_count_and_by_bytes() {
 }
 
 #[test]
-fn a_follower_has_the_same_or_starts_anew() {
+fn a_following_window_copies_new_entries_or_is_replaced_after_a_gap() {
     let mut source = Window::default();
     let mut follower = Window::default();
     for revision in 1..=3 {
@@ -76,7 +76,7 @@ fn a_follower_has_the_same_or_starts_anew() {
 
 #[test]
 #[should_panic(expected = "cannot follow")]
-fn time_does_not_go_back() {
+fn pushing_a_revision_that_is_not_newer_panics() {
     let mut window = Window::starting_at(Revision(5));
     window.push(entry(5, 1));
 }

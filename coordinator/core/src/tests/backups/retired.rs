@@ -33,7 +33,7 @@ fn a_deleted_replica_set_keeps_its_backups_and_its_name() {
     stage.later(DAY_MS);
     stage.pass(5_000, &[0, 1, 2]);
     delete(&mut stage).unwrap();
-    // Its agents come back.
+    // The agents of the deleted replica set report again.
     stage.later(30 * DAY_MS);
     assert!(
         stage

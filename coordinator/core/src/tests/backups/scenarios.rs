@@ -15,7 +15,7 @@ impl Stage {
 }
 
 #[test]
-fn a_donor_that_alone_has_every_write_is_promoted_and_ends_its_copy() {
+fn a_backup_donor_with_the_most_writes_is_promoted_and_stops_its_backup() {
     let mut stage = Stage::backed_up();
     assert_eq!(stage.worker(), Some(alias(2)));
     stage.position(1, "A:1-9", "A:1-9");
@@ -35,7 +35,7 @@ fn a_donor_that_alone_has_every_write_is_promoted_and_ends_its_copy() {
 }
 
 #[test]
-fn a_backup_of_the_primary_yields_to_a_tablet_that_needs_a_copy() {
+fn a_backup_moves_off_the_primary_when_a_tablet_needs_a_clone() {
     let mut stage = Stage::proven();
     stage
         .wish(|desk| desk.create_backup("", Some(&alias(0)), true))
@@ -48,14 +48,14 @@ fn a_backup_of_the_primary_yields_to_a_tablet_that_needs_a_copy() {
 }
 
 #[test]
-fn a_damaged_page_sends_the_copy_to_another_tablet() {
+fn a_damaged_page_moves_the_backup_to_another_tablet() {
     let mut stage = Stage::backed_up();
     stage.end_jobs(2, Some("backup.page_damaged"));
     assert_eq!(stage.worker(), Some(alias(1)));
 }
 
 #[test]
-fn new_leaders_go_on_with_the_one_backup() {
+fn a_new_leader_continues_the_running_backup() {
     let mut stage = Stage::backed_up();
     let job = stage.jobs(2);
     for _ in 0..2 {
@@ -88,7 +88,7 @@ fn a_restore_whose_host_dies_begins_again_elsewhere() {
 }
 
 #[test]
-fn the_last_good_copies_are_not_replaced() {
+fn a_tablet_restore_is_refused_for_the_primary_and_for_a_needed_acker() {
     let mut stage = Stage::proven();
     stage.report(2).amnesiac = true;
     stage.everybody_reports();
@@ -99,7 +99,7 @@ fn the_last_good_copies_are_not_replaced() {
 }
 
 #[test]
-fn nothing_is_collected_while_a_copy_a_proof_or_a_restore_runs() {
+fn no_garbage_collection_during_a_backup_a_verification_or_a_restore() {
     let mut stage = Stage::backed_up();
     for _copy_and_proof in 0..2 {
         assert!(!stage.may_collect());
@@ -110,7 +110,7 @@ fn nothing_is_collected_while_a_copy_a_proof_or_a_restore_runs() {
     assert!(!stage.may_collect());
 }
 
-/// 29 March and 25 October 2026 are the days on which Europe's clocks leap.
+/// Covers 29 March and 25 October 2026, when daylight saving time begins and ends in Europe.
 #[test]
 fn a_daily_backup_is_due_once_a_day_all_year() {
     let rules = BackupRules {

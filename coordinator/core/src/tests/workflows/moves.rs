@@ -26,7 +26,7 @@ fn moving(range: &str, to: u32) -> Kind {
 }
 
 impl Stage {
-    /// Shard -80 is about to go from the first replica set to the second.
+    /// A move of shard -80 from the first replica set to the second, with its switch in progress.
     fn handing_over() -> Self {
         let mut stage = Stage::with_shop(2);
         stage.start_workflow(moving("-80", 1)).unwrap();
@@ -79,7 +79,7 @@ fn shards_move_only_when_the_last_write_has_arrived() {
 }
 
 #[test]
-fn a_switch_that_was_given_up_cannot_succeed_later() {
+fn an_abandoned_switch_cannot_succeed_later() {
     let mut stage = Stage::handing_over();
     stage.closes("A:1-10");
     let order = stage.workflow().order;

@@ -25,7 +25,7 @@ use crate::workflow::handover;
 use crate::workflow::layouts::{self, Layout, Switched};
 use crate::workflow::situation::{Decision, LAG_MS_MAX, Situation, changed, lacks_room};
 
-/// By then the old primary has reported everything that the clones have, unless a failover has discarded some of it.
+/// Within this time the old primary reports all transactions that the clones have, unless a failover discarded some.
 const DETACH_MS_MAX: u64 = 5_000;
 
 pub struct MoveShards<'a>(pub &'a Move);
@@ -68,7 +68,7 @@ impl WorkflowKind for MoveShards<'_> {
             if !target.is_server_empty {
                 return Some(format!("{to} has schemas that a clone would replace"));
             }
-            // A clone does not pass through the binary log.
+            // A clone is not written to the binary log, so it needs half the room of a copy.
             lacks_room(state, health, to, bytes / 2)?;
             let size = bytes_text(bytes);
             Some(format!(
@@ -94,7 +94,7 @@ impl WorkflowKind for MoveShards<'_> {
         checked.set_move_method(method);
     }
 
-    /// Completes the record of a new move. For a clone, returns the new replica set without its primary.
+    /// Completes the record of a new move. For a clone, returns the target replica set's record without a primary.
     fn begin(&self, situation: Situation<'_>) -> Result<(Workflow, Option<ReplicaSet>), Refusal> {
         let (moved, state, health) = (self.0, situation.state, situation.health);
         if moved.method != Method::Clone {
@@ -120,7 +120,7 @@ impl WorkflowKind for MoveShards<'_> {
             ));
         };
         let mut new = situation.in_stage(moved, CloneStage::Replicating, base);
-        // A clone has the files themselves, so it is compared only on request.
+        // A clone copies the data files themselves, so its rows are compared only on request.
         new.diff = 0;
         let promised = reports(state, health, &set.name).map(|it| it.promised);
         let closed = ReplicaSet {
@@ -221,7 +221,7 @@ fn reports<'a>(
         .filter_map(|it| Some(&health.get(&it.value.alias)?.report))
 }
 
-/// Why the tablets of the new replica set cannot be replaced by clones.
+/// The reason, if any, why the target replica set's tablets cannot be replaced by clones.
 fn against_clone(state: &State, health: &Health, moved: &Move) -> Option<String> {
     let Move { from, to, .. } = moved;
     let is_in_move = moves::unfinished(state).any(|(_, it)| it.from == *to || it.to == *to);
@@ -243,7 +243,7 @@ fn against_clone(state: &State, health: &Health, moved: &Move) -> Option<String>
     Some(format!("a clone would leave {table} empty"))
 }
 
-/// What applications lose when their tables are no longer on one server.
+/// Warnings about what applications lose when their tables are no longer on one server.
 fn warnings(state: &State, health: &Health, keyspace: &KeyspaceName, moved: &Move) -> Vec<String> {
     let mut found = Vec::new();
     let count = state.shards_in(keyspace).count();
@@ -297,7 +297,7 @@ impl<'a> Situation<'a> {
         next
     }
 
-    /// The reports of the new tablets about their present orders, or what keeps one from giving it.
+    /// The new tablets' reports for their current desired states, or the reason why one is missing.
     fn clones(&self, moved: &Move) -> Result<Vec<&'a Report>, String> {
         let since = self
             .state
@@ -313,8 +313,8 @@ impl<'a> Situation<'a> {
         tablets.map(report).collect()
     }
 
-    /// Why the new tablets must go on replicating. One that is behind could lack what another has only in its clone, and
-    /// in no binary log.
+    /// The reason, if any, why the new tablets must keep replicating. A lagging one could lack transactions that
+    /// another has only from its clone, and in no binary log.
     fn clone_obstacle(&self, moved: &Move) -> Option<String> {
         let obstacle = |report: &&Report| {
             let alias = &report.tablet.alias;
@@ -339,7 +339,8 @@ impl<'a> Situation<'a> {
             .map_or_else(Some, |all| all.iter().find_map(obstacle))
     }
 
-    /// A cancelled move waits for this too: tablets with different data could not choose a primary.
+    /// Detaches the new tablets once they have caught up. A cancelled move waits too: tablets with different data could
+    /// not choose a primary.
     fn end_replication(&self, moved: &Move) -> Option<Decision> {
         let has_tablets = self.state.tablets_of(&moved.to).next().is_some();
         let clone_stage = match (has_tablets, self.workflow.phase) {
@@ -362,8 +363,8 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// All that the new tablets have, once they have stopped and the old primary has committed it. They acknowledge
-    /// nothing, so they may have received transactions that a failover discards.
+    /// The combined GTID set of the new tablets, once they have stopped and the old primary has committed all of it.
+    /// They are not ackers, so they may have received transactions that a failover discards.
     fn detached_at(&self, moved: &Move) -> Option<GtidSet> {
         let mut all = GtidSet::new();
         for report in self.clones(moved).ok()? {

@@ -18,7 +18,7 @@ use crate::workflow::handover;
 use crate::workflow::layouts;
 use crate::workflow::situation::{Decision, Situation};
 
-/// Routers get a rule for each, and a switch renames them all while writes wait.
+/// The most tables in one move. Routers get a rule for each, and a switch renames them all while writes wait.
 const TABLES_MAX: usize = 500;
 
 pub struct MoveTables<'a>(pub &'a Move);
@@ -185,7 +185,7 @@ fn used_by_vschema(
     })
 }
 
-/// After the switch, a user's statements for these tables go to the other keyspace.
+/// Lists users who would lack rights after the switch, when their statements for these tables go to the other keyspace.
 fn lacking_rights(state: &State, keyspace: &KeyspaceName, moved: &Move) -> Vec<String> {
     let Some(target) = &moved.to_keyspace else {
         return Vec::new();

@@ -50,8 +50,8 @@ impl WorkflowKind for ShardKeyspace<'_> {
     }
 }
 
-/// The shortest spelling of the new shards that the keyspace has never had, or else the one that it had longest ago. A
-/// router that has missed a switch must find no tables under the names that it knows.
+/// The shortest padding that gives the new shards names that the keyspace has never had, or else the least recently
+/// used. A router that has missed a switch must find no tables under the names that it knows.
 fn padding(keyspace: &KeyspaceName, shards: u16, past: &[Vec<KeyRange>]) -> u8 {
     let spellings = (0..BOUNDARY_LENGTH_MAX as u8).map(|padding| {
         let sharding = Sharding {
@@ -128,7 +128,7 @@ fn check(state: &State, keyspace: &KeyspaceName, sharding: &Sharding) -> Result<
     Ok(())
 }
 
-/// Another keyspace that reads a lookup table which this one fills, and that table. Its rows would not follow new entries.
+/// Finds another keyspace that reads a lookup table which this one fills, and that table. It would miss new entries.
 fn shared_lookup(all: &Vschema, keyspace: &str) -> Option<(String, String)> {
     let own = all.keyspaces.get(keyspace)?.compile().ok()?;
     let filled = own.tables().flat_map(|(_, table)| table.owned_lookups());

@@ -84,7 +84,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         let failure = Failure::new(Kind::Refused, format!("{} already exists", path.display()));
         return Err(failure.next("choose another file name").into());
     }
-    // Only its owner can read it, and it gets its name when it is whole.
+    // The file is readable only by its owner, and is renamed into place when complete.
     let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
     let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))
         .with_context(|| format!("cannot create {}", path.display()))?;
@@ -236,7 +236,7 @@ impl<W: Write> Export<W> {
             writeln!(self.out, "{view};")?;
             self.done.programs += 1;
         }
-        // Behind the rows, so that loading fires none.
+        // Triggers and events come after the rows, so that loading the rows fires none.
         for (_, sql) in programs.iter().filter(|it| !is_routine(it)) {
             writeln!(self.out, "{sql}")?;
         }
@@ -251,7 +251,7 @@ impl<W: Write> Export<W> {
     }
 
     async fn program(&mut self, kind: &str, name: &str) -> anyhow::Result<String> {
-        // An event has its time zone before its text.
+        // SHOW CREATE EVENT has a time zone column before the text.
         let column = if kind == "EVENT" { 3 } else { 2 };
         let shown = self.show_create(kind, &quoted(name), column).await?;
         let (mode, body) = (text(&shown, 1), text(&shown, column));
@@ -283,7 +283,7 @@ impl<W: Write> Export<W> {
             .iter()
             .map(|it| Form::of(&text(it, 1), &text(it, 2)))
             .collect();
-        // The types in JSON are read with a subquery, for which the router would bring all rows to one server.
+        // Reading the types inside JSON needs a subquery, for which the router would fetch all rows to one server.
         let json = Form::Exact(value::Form::Json);
         if forms.contains(&json) && self.is_divided(name).await? {
             output::note(&format!(
@@ -300,7 +300,7 @@ impl<W: Write> Export<W> {
 
     async fn rows(&mut self, name: &str, names: &[String], forms: &[Form]) -> anyhow::Result<()> {
         let values = names.iter().zip(forms).map(|(name, form)| form.exact(name));
-        // The last value is for a table with generated columns alone.
+        // The extra 0 keeps the SELECT valid for a table that has only generated columns.
         let values: Vec<String> = values.chain(["0".to_owned()]).collect();
         let select = format!("SELECT {} FROM {name}", values.join(", "));
         let mut insert = format!("INSERT INTO {name} ({}) VALUES ", names.join(", ")).into_bytes();
@@ -386,7 +386,7 @@ impl Form {
     fn put_bytes(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Inexact> {
         match self {
             Self::Number => out.extend(bytes),
-            // A quoted text can be read by people, and is half as long as a literal in hexadecimal.
+            // A quoted string is readable, and half as long as a hexadecimal literal.
             Self::Exact(form) => match form.read(Some(bytes))? {
                 value::Value::Text {
                     charset: "utf8mb4",

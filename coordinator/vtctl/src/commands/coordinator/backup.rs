@@ -30,12 +30,12 @@ use crate::{
     output,
 };
 
-/// A large topology over a slow network.
+/// The timeout for transferring a backup: enough for a large topology over a slow network.
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Bytes of a backup that travel in one message.
+/// The size of one message of a streamed backup.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// What a backup's file says of itself.
+/// The metadata of a backup file, as it is printed.
 #[derive(Serialize)]
 struct BackupFile {
     file: String,
@@ -100,7 +100,7 @@ pub async fn backup(global: &Global, file: &Path) -> anyhow::Result<()> {
     Err(failed.unwrap_or_else(nobody).into())
 }
 
-/// Any member has the topology: each of them makes sure that it is the newest.
+/// Fetches a topology backup. Any member can serve it, and makes sure that it is current.
 async fn fetch(address: &str, tls: Option<&TlsFiles>) -> Result<Vec<u8>, Failure> {
     let mut client = MaintenanceClient::new(dial(address, tls).await?);
     let refused = |status| failure_of(address, &status);
@@ -118,7 +118,7 @@ async fn fetch(address: &str, tls: Option<&TlsFiles>) -> Result<Vec<u8>, Failure
     Ok(bytes)
 }
 
-/// Whole or not at all, for nobody else's eyes.
+/// Writes the file atomically, readable only by its owner.
 pub fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let mut name = file.as_os_str().to_owned();
     name.push(".part");
@@ -176,7 +176,7 @@ pub async fn send(
             data: data.to_vec(),
         })
         .collect();
-    // A fresh member is asked by its address; the others need not be named.
+    // Connects directly to the new member, so no list of coordinators is needed.
     let tls = global.tls()?;
     let mut client = MaintenanceClient::new(dial(to, tls.as_ref()).await?);
     let call = client.restore_topology(tokio_stream::iter(chunks));
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_written_whole_for_its_owner_alone_and_damage_is_found() {
+    fn a_backup_file_is_written_atomically_and_privately_and_damage_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("topology.vtb");
         let backup = Backup {

@@ -19,15 +19,16 @@ use crate::{
     views::coordinator::Group,
 };
 
-/// Somebody has to go and start the new member; a removal alone is a matter of seconds.
+/// The timeout of a membership change. It is long, as somebody has to start the new member; a removal takes seconds.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
-/// An election and some.
+/// The timeout of a leadership transfer: an election plus a margin.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
-/// A leader gives a transfer up after an election timeout, and what it said to the next one may be lost: then it is asked again.
+/// The pause before a transfer is requested again. A leader abandons it after an election timeout, and its message to
+/// the successor may be lost.
 const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What was asked for.
+/// The requested membership change.
 #[derive(Debug, Default)]
 struct MembershipChange {
     joins: Option<u64>,
@@ -112,7 +113,7 @@ pub async fn set_address(global: &Global, id: u64, address: String) -> anyhow::R
     })
 }
 
-/// Hands leadership over and waits until another one leads; returns who.
+/// Transfers leadership, waits until another member leads, and returns its id.
 pub async fn transfer(global: &Global, to: Option<u64>) -> anyhow::Result<u64> {
     let mut client = global.client()?;
     let before = group(&mut client, false).await?.leader_id;
@@ -137,7 +138,7 @@ pub async fn transfer(global: &Global, to: Option<u64>) -> anyhow::Result<u64> {
                     .into());
             }
             Some(_) if asked.elapsed() >= TRANSFER_PAUSE => {
-                // Refused by one that has taken over since.
+                // An error is ignored: the new leader refuses the request if it has taken over meanwhile.
                 ask_to_transfer(&mut client, Some(next)).await.ok();
                 asked = Instant::now();
             }
@@ -146,7 +147,7 @@ pub async fn transfer(global: &Global, to: Option<u64>) -> anyhow::Result<u64> {
     }
 }
 
-/// Returns who is to lead.
+/// Requests a transfer, and returns the id of the member that is to lead.
 async fn ask_to_transfer(client: &mut Client, to: Option<u64>) -> anyhow::Result<u64> {
     let request = TransferLeadershipRequest {
         to: to.unwrap_or(0),
@@ -217,7 +218,7 @@ fn text(changed: &Changed) -> String {
     }
 }
 
-/// What the group still lacks; nothing if it is as wished.
+/// What the membership change still waits for. None if it is complete.
 fn missing(group: &Group, change: &MembershipChange) -> Option<String> {
     let joining = change.joins.and_then(|id| match group.member(id) {
         None => Some(format!("coordinator {id} is not in the group any more")),
@@ -241,7 +242,7 @@ mod tests {
     use crate::views::coordinator::Member;
 
     #[test]
-    fn a_wish_is_fulfilled_when_the_new_one_votes_and_the_old_one_is_gone() {
+    fn a_membership_change_is_complete_when_the_new_member_votes_and_the_old_is_gone() {
         let group = |members: &[(u64, &str)], waits_for: Option<&str>| Group {
             waits_for: waits_for.map(ToOwned::to_owned),
             members: members

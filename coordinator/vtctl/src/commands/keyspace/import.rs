@@ -129,7 +129,7 @@ pub async fn database(
     let router = Link::open(login, "", patience).await?;
     let mut since = None;
     while let Err(error) = router.in_keyspace(name.as_str()).ask("SHOW TABLES").await {
-        // Until the primary has made the schema.
+        // Retries until the primary has created the schema.
         if since.get_or_insert_with(Instant::now).elapsed() > SCHEMA_TIME_MAX {
             return Err(error);
         }
@@ -145,7 +145,7 @@ pub async fn database(
     };
     let outcome = load(&job, client, global).await?;
     output::note(&outcome.text());
-    // What was left out is told. To fail for it would leave rows that no second attempt may replace.
+    // Skipped objects are only reported. Failing for them would leave rows that a second attempt may not replace.
     match outcome.imported {
         true => Ok(()),
         false => outcome.verdict(true),
@@ -168,7 +168,7 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
         false => (Present::default(), None),
     };
     if survey.check_ids(&dump, &present.numbered)? {
-        // In order, more tables must be empty, and nothing resumes.
+        // The dump must now run in order, which needs more tables to be empty and cannot resume, so check them again.
         present = import::look(&mut link, &survey).await?;
     }
     import::judge(&mut survey, name, vschema.as_ref(), &present);

@@ -16,13 +16,13 @@ use crate::{
     views::coordinator::Group,
 };
 
-/// An election. Where none succeeds, the wait for the whole cluster says why.
+/// Enough time for an election. If none succeeds, the later wait for the whole cluster reports why.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 const END_TIMEOUT: Duration = Duration::from_secs(15);
-/// For a new member to catch up and take the old one's vote.
+/// The time for a new member to catch up and replace the old one as a voter.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Changes the cluster's files and processes until they are as the group wishes.
+/// Changes the cluster's files and processes until they match the group's membership.
 pub async fn follow(
     cluster: &mut Cluster,
     programs: &Programs,
@@ -81,7 +81,7 @@ pub async fn follow(
     }
 }
 
-/// The members that this cluster runs. One that somebody runs by hand, or that is on another host, is none of them.
+/// The members that this local cluster should run. Members started by hand or on another host are excluded.
 fn wanted(
     group: &Group,
     local: &[LocalCoordinator],
@@ -95,10 +95,10 @@ fn wanted(
             id: member.id.try_into().ok()?,
             port: port.parse().ok()?,
         };
-        // The group takes its address from a member whose successor has it.
+        // A leaving member's address is replaced by a placeholder if its successor uses that address.
         let is_reused = host != HOST;
         let is_ours = match local.iter().find(|it| it.id == coordinator.id) {
-            // Its vote may be needed until the new member has one.
+            // A leaving member keeps running, because its vote may be needed until the new member is a voter.
             Some(own) if is_leaving(&member.part) => {
                 return (runs(*own) && !is_reused).then_some(*own);
             }

@@ -222,7 +222,7 @@ mod tests {
     use crate::local::cluster::tests::cluster;
 
     #[test]
-    fn a_cluster_keeps_what_it_was_made_with() {
+    fn the_settings_of_an_existing_local_cluster_cannot_be_changed() {
         let settings = cluster(Path::new("/c")).settings;
         let none = || Arguments {
             tablets: None,
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_others_is_left_alone() {
+    fn a_directory_with_unrelated_files_is_not_used() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("letter"), "mine").unwrap();
         let arguments = Arguments {

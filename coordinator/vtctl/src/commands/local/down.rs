@@ -39,7 +39,7 @@ pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     let cluster = existing(&dir)?;
     let lock = lock::take(&cluster)?;
     let mut progress = Progress::start("stopping the coordinators");
-    // First, so that nobody takes the stopping of the others for a failure and decides on it.
+    // The coordinators stop first, so that they do not take the other stops for failures and fail over.
     end_daemons(&cluster, cluster.coordinators()).await?;
     progress.step("stopping the agents");
     end_daemons(&cluster, cluster.agents()).await?;

@@ -13,7 +13,7 @@ use crate::failure::{Failure, Kind};
 /// The exit code of `vt-agent find-mysqld` if there is no usable server. An older agent has no such command, and exits with 2.
 const NOT_FOUND: i32 = 1;
 
-/// Asks the agent, so that the check finds the server that the agent would start. The agent has the timeout for it.
+/// Checks that MySQL is installed by asking the agent, which finds the server it would start and has its own timeout.
 pub fn check(agent: &Path, prefix: Option<&Path>) -> anyhow::Result<()> {
     let mut command = Command::new(agent);
     command.arg("find-mysqld").stdin(Stdio::null());
@@ -36,7 +36,7 @@ pub fn check(agent: &Path, prefix: Option<&Path>) -> anyhow::Result<()> {
     Err(Failure::new(Kind::NotFound, reason).next(next).into())
 }
 
-/// `system` is the text of `/etc/os-release`.
+/// How to install MySQL on this system. `system` is the text of `/etc/os-release`.
 fn advice(system: &str) -> &'static str {
     let values = system.lines().filter_map(|line| {
         let value = line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE="))?;
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_advice_fits_the_system() {
+    fn the_installation_advice_matches_the_linux_distribution() {
         for (system, words) in [
             ("VERSION_ID=\"12\"\nID=debian", "APT repository"),
             ("ID=ubuntu\nID_LIKE=debian", "mysql-server-core-8.0"),

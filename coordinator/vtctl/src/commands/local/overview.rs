@@ -20,20 +20,20 @@ pub struct Overview {
     pub dir: PathBuf,
     pub client_file: PathBuf,
     pub processes: Vec<Process>,
-    /// The first one; none while no coordinator answers.
+    /// The first replica set. None while no coordinator answers.
     pub replica_set: Option<ReplicaSet>,
-    /// All of them, as far as the coordinators answer.
+    /// All replica sets, if the coordinators answer.
     pub replica_sets: Vec<ReplicaSet>,
-    /// Why there is none, or what it misses.
+    /// Why there is no replica set, or what one still lacks.
     pub missing: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
 pub struct Process {
     pub name: String,
-    /// None: it does not run.
+    /// None if the process is not running.
     pub pid: Option<i32>,
-    /// Where it serves gRPC (a coordinator) or MySQL (an agent's router).
+    /// The address on which the process serves gRPC (a coordinator) or MySQL (an agent's router).
     pub serves: String,
     pub tablet: Option<String>,
     pub mysqld: Option<String>,
@@ -44,7 +44,7 @@ pub struct Process {
 }
 
 impl Overview {
-    /// Looks at the processes; the replica set is the caller's matter.
+    /// Collects the state of the processes. The caller adds the replica sets.
     pub async fn of(cluster: &Cluster) -> anyhow::Result<Self> {
         let mut processes = Vec::new();
         for member in cluster.members() {
@@ -60,7 +60,7 @@ impl Overview {
         })
     }
 
-    /// With what the coordinators say.
+    /// Adds the replica sets that the coordinators have reported.
     pub fn with_sets(self, sets: Vec<ReplicaSet>) -> Self {
         Self {
             replica_set: sets.first().cloned(),
@@ -69,7 +69,7 @@ impl Overview {
         }
     }
 
-    /// Whether everything runs and the replica set is whole.
+    /// Whether all processes run and the replica sets lack nothing.
     pub fn whole(&self) -> bool {
         let runs = |process: &Process| {
             process.pid.is_some() && (process.mysqld.is_none() || process.mysqld_pid.is_some())
@@ -80,7 +80,7 @@ impl Overview {
     /// The table of processes and, below, the replica set.
     pub fn text(&self) -> String {
         let state = |pid: Option<i32>| pid.map_or_else(|| "down".to_owned(), |pid| pid.to_string());
-        // All are on this host: their ports say where.
+        // All processes are on this host, so only ports are shown.
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         let rows = self.processes.iter().map(|process| {
             let mysqld = process.mysqld.as_deref();

@@ -26,9 +26,9 @@ use crate::{
     progress::Progress,
 };
 
-/// The daemons end within seconds when told to.
+/// How long to wait for a daemon to stop, which takes seconds.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(15);
-/// A page that is served comes at once.
+/// The timeout of one readiness request, which a running daemon answers at once.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -40,7 +40,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     let mut progress = Progress::start("starting the stopped processes");
     start(&cluster, &programs)?;
     wait(&cluster, &mut progress, limit).await?;
-    // One after the other, as on hosts: coordinators keep their majority, and applications a router.
+    // One at a time, as in production, so that coordinators keep their majority and applications keep a router.
     for member in cluster.members() {
         progress.step(&format!("restarting {}", member.name));
         let Some(mark) = ProcessId::load_alive(&cluster.pid_file(&member))? else {
@@ -57,7 +57,7 @@ pub async fn run(global: &Global) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until a program says that it can do its job.
+/// Waits until a daemon's readiness endpoint reports that it is ready.
 async fn ready(member: &Member, limit: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + limit;
     loop {

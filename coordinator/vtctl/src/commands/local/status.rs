@@ -11,7 +11,7 @@ use crate::{
     output,
 };
 
-/// The processes are shown anyhow; coordinators without a leader need not be waited for.
+/// A short timeout: the processes are shown even if the coordinators have no leader.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub async fn run(global: &Global) -> anyhow::Result<()> {

@@ -29,24 +29,24 @@ use crate::{
     views::replica_set::ReplicaSet,
 };
 
-/// Making three data directories on a slow disk, electing and cloning: a minute is usual on a small machine.
+/// The timeout for creating three data directories, electing and cloning. A minute is usual on a small machine.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(180);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Coordinators that do not answer by then are asked again at the next look.
+/// The timeout of one query to the coordinators, which is repeated at the next poll.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// A router that listens greets at once.
+/// The timeout for a router's MySQL greeting, which it sends at once if it is listening.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Where the daemons lie, if not beside this program.
+/// The environment variable with the daemons' directory, if they are not beside this program.
 const BIN_DIR_ENV: &str = "VT_BIN_DIR";
 
-/// The two daemons.
+/// The paths of the two daemons.
 pub struct Programs {
     coordinator: PathBuf,
     agent: PathBuf,
 }
 
 impl Programs {
-    /// Beside this program, or where VT_BIN_DIR says.
+    /// Finds the daemons in `VT_BIN_DIR` if it is set, or else beside this program.
     pub fn find() -> anyhow::Result<Self> {
         let dir = match env::var_os(BIN_DIR_ENV).filter(|dir| !dir.is_empty()) {
             Some(dir) => std::path::absolute(dir)?,
@@ -106,7 +106,7 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
     })
 }
 
-/// Starts what does not run.
+/// Starts the daemons that are not running.
 pub fn start(cluster: &Cluster, programs: &Programs) -> anyhow::Result<()> {
     for member in cluster.members() {
         let pid_file = cluster.pid_file(&member);
@@ -170,7 +170,7 @@ pub async fn wait(
     }
 }
 
-/// The replica sets of the cluster, and the first thing that one of them misses.
+/// The replica sets of the cluster, and the first thing that one of them lacks.
 pub async fn sets(
     cluster: &Cluster,
     client: &mut Client,
@@ -225,7 +225,7 @@ async fn silent_router(cluster: &Cluster) -> Option<String> {
 }
 
 fn farewell(cluster: &Cluster, global: &Global) -> String {
-    // Where the directory is the default one, nobody needs to name it.
+    // The printed commands have `--dir` only if it was given.
     let dir = global
         .dir
         .as_ref()

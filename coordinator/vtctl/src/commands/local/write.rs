@@ -101,7 +101,7 @@ pub async fn run(arguments: &Arguments, global: &Global) -> anyhow::Result<()> {
     let login = of_local_cluster(&cluster)?;
     let routers = routers(&cluster)?;
     let (keyspace, seconds) = (&arguments.keyspace, arguments.seconds);
-    // For its sentence, where the keyspace is not there.
+    // Connects once first, to get a clear error if the keyspace does not exist.
     connect(&login, keyspace, CONNECT_TIMEOUT).await?;
     let writers = Writers::start(&routers, keyspace, arguments.writers.into()).await?;
     let progress = Progress::start(&format!(

@@ -82,7 +82,7 @@ fn leaves(arguments: &Arguments, global: &Global, pki: &Pki) -> anyhow::Result<(
         let name = arguments.name.as_deref();
         soon && role && name.is_none_or(|name| name == &*identity.name)
     });
-    // Nothing that expires soon is no mistake: whoever asks does so each night.
+    // With `--expire-within`, finding no certificate is not an error: it is meant to run every night.
     if entries.is_empty() && arguments.expire_within.is_none() {
         return Err(Failure::new(Kind::NotFound, "there is no such certificate")
             .next("`vtctl pki show` lists the certificates; `vtctl pki issue` creates one")

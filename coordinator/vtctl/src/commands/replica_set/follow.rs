@@ -271,7 +271,7 @@ pub async fn open(name: &str, client: &mut Client, global: &Global) -> anyhow::R
             None => progress.step("choosing the primary"),
             Some(_) if is_late => return Err(late(&set, "is not open").into()),
             Some(it) if it.in_the_way.is_empty() => match end(client, name, false).await {
-                // The coordinators look again, and may know more by now.
+                // The coordinators check again with newer reports, so a refusal only means more waiting.
                 Err(failure) if failure.message.contains("cannot open") => {
                     progress.step(&failure.message)
                 }

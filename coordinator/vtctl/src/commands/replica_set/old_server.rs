@@ -20,9 +20,9 @@ const TABLES: &str = "SELECT table_schema, table_name, engine FROM information_s
 #[derive(Clone, Debug, Default)]
 pub struct OldServer {
     variables: BTreeMap<String, String>,
-    /// What the account may do, as SHOW GRANTS says it.
+    /// The account's privileges, as SHOW GRANTS returns them.
     grants: String,
-    /// Database, name and engine.
+    /// The database, name and engine of each table.
     tables: Vec<(String, String, Option<String>)>,
 }
 
@@ -30,7 +30,7 @@ impl OldServer {
     pub async fn ask(login: &Login, tls: bool) -> Result<Self, Failure> {
         let address = format!("{}:{}", login.host, login.port);
         let asking = async {
-            // As the tablets do: encrypted, and no certificate is verified.
+            // Connects like the tablets do: encrypted, but without verifying the certificate.
             let unverified = SslOpts::default()
                 .with_danger_accept_invalid_certs(true)
                 .with_danger_skip_domain_validation(true);
@@ -40,7 +40,7 @@ impl OldServer {
             let mut variables: BTreeMap<String, String> =
                 conn.query(VARIABLES).await?.into_iter().collect();
             if variables.get("gtid_mode").is_some_and(|it| it == "ON") {
-                // SHOW VARIABLES would cut a long one.
+                // SHOW VARIABLES would truncate a long GTID set.
                 variables.extend(
                     conn.query::<(String, String), _>(
                         "SELECT 'gtid_executed', @@global.gtid_executed",
@@ -84,7 +84,7 @@ impl OldServer {
         self.variables.get(name).map_or("", String::as_str)
     }
 
-    /// Those that have a table.
+    /// The databases that have at least one table.
     pub fn databases(&self) -> Vec<String> {
         let mut names: Vec<String> = self.tables.iter().map(|(name, ..)| name.clone()).collect();
         names.sort();
@@ -92,7 +92,7 @@ impl OldServer {
         names
     }
 
-    /// Where following begins behind this dump.
+    /// The position from which replication starts after loading this dump.
     pub fn position<'a>(&self, made: &'a DumpPosition) -> Option<&'a Position> {
         match self.variable("gtid_mode") {
             "ON" => made.gtids.as_ref(),
@@ -100,7 +100,7 @@ impl OldServer {
         }
     }
 
-    /// What keeps tablets of these versions from following these databases, from a dump or else by CLONE.
+    /// The reasons why tablets of these versions cannot replicate these databases, starting from a dump or else CLONE.
     pub fn obstacles(
         &self,
         databases: &[String],
@@ -204,7 +204,7 @@ impl OldServer {
     }
 }
 
-/// 8.4 of 8.4.2-log.
+/// The release series of a version, such as 8.4 for 8.4.2-log.
 fn series(version: &str) -> Vec<u32> {
     let numbers = version.split('.').take(2);
     numbers.filter_map(|it| it.parse().ok()).collect()
@@ -217,7 +217,7 @@ mod tests {
     const UUID: &str = "aaaaaaaa-0000-0000-0000-000000000000";
 
     #[test]
-    fn what_is_in_the_way_is_told_before_anything_changes() {
+    fn obstacles_to_replicating_from_the_old_server_are_reported_in_advance() {
         let dump = |last: u32| DumpPosition {
             file: None,
             gtids: Some(Position::Gtids(format!("{UUID}:1-{last}").parse().unwrap())),

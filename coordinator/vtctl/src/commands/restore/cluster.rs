@@ -216,7 +216,7 @@ async fn plan_when_ready(
             return Ok(None);
         }
         match plan(target, how, global).await {
-            // Waiting for agents does not change what the store has.
+            // This error is about the store's contents, so waiting for agents will not fix it.
             Err(error) if error.to_string().contains("--accept-partial-commits") => {
                 return Err(error);
             }

@@ -37,7 +37,7 @@ pub struct Plan {
     pub reason: Option<String>,
 }
 
-/// Whether only the tables can tell how the statement runs.
+/// Whether the statement alters a table, so that the primaries must be asked how it can run.
 pub fn alters_table(statement: &str) -> bool {
     TableChange::parse(statement, &LexOptions::default()).is_some()
 }

@@ -7,11 +7,11 @@ use vt_proto::text::bytes_text;
 
 use crate::views::shard::Shard;
 
-/// A written row also costs its replicas, the binary log and the disk.
+/// A written row counts as this many read rows, because it also costs the replicas, the binary log and the disk.
 const WRITE_WEIGHT: u64 = 10;
-/// Below this load, in rows read per second, sizes count instead.
+/// Below this total load, in rows read per second, the advice balances sizes instead.
 const LOAD_MIN: u64 = 100;
-/// A move must take at least a tenth from its replica set. Moves that are within a twentieth of the best are as good.
+/// A move must reduce its replica set's load by at least a tenth. Moves within a twentieth of the best count as equal.
 const GAIN_DIVISOR: u64 = 10;
 const TOLERANCE_DIVISOR: u64 = 20;
 
@@ -24,7 +24,7 @@ pub struct Advice {
     pub bytes: u64,
     /// "load", or "size" in an idle cluster.
     pub by: &'static str,
-    /// The share of the busier of the two replica sets in the whole cluster, before and after.
+    /// The busier replica set's share of the whole cluster, before and after the move.
     pub percent_before: u64,
     pub percent_after: u64,
 }
@@ -57,7 +57,7 @@ fn size(shard: &Shard) -> u64 {
     shard.bytes.unwrap_or(0)
 }
 
-/// Takes the shards with the most weight for their bytes first. Each move has one more than the last, and a lower peak.
+/// Candidate moves, taking shards with the most weight per byte first. Each adds one shard and lowers the peak.
 fn growing_moves(
     mut shards: Vec<&Shard>,
     weight: fn(&Shard) -> u64,
@@ -77,7 +77,7 @@ fn growing_moves(
     moves
 }
 
-/// From the busiest replica set to the least busy one. With `only`, it moves shards of that keyspace.
+/// Suggests a move from the busiest replica set to the least busy one. With `only`, it moves shards of that keyspace.
 pub fn advise(shards: &[Shard], sets: &[String], only: Option<&str>) -> Option<Advice> {
     let (by, weight): (_, fn(&Shard) -> u64) =
         match shards.iter().map(load).sum::<u64>() >= LOAD_MIN {
@@ -142,7 +142,7 @@ pub fn advise(shards: &[Shard], sets: &[String], only: Option<&str>) -> Option<A
 mod tests {
     use super::*;
 
-    /// Each shard is on `a`, and has this size and this number of reads.
+    /// The advice for shards that are all on replica set `a`, each given as (bytes, reads per second).
     fn advice(shards: &[(u64, u64)], sets: &[&str]) -> Option<(String, &'static str, u64)> {
         let shard = |(number, (bytes, reads)): (usize, &(u64, u64))| Shard {
             keyspace: "shop".to_owned(),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_move_that_evens_the_load_is_named() {
+    fn the_smallest_move_that_evens_the_load_is_suggested() {
         let two = ["a", "b"];
         assert_eq!(
             advice(&[(10, 100); 4], &two),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_that_gains_little_is_not_named() {
+    fn a_move_that_gains_little_is_not_suggested() {
         assert_eq!(advice(&[(10, 100); 4], &["a"]), None);
         assert_eq!(advice(&[(10, 1000)], &["a", "b"]), None);
         assert_eq!(advice(&[(10, 1000), (10, 20)], &["a", "b"]), None);

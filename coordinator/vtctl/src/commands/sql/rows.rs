@@ -5,7 +5,7 @@ use serde::{Serialize, ser::SerializeMap as _};
 
 use crate::output;
 
-/// More rows are for a real client.
+/// The most rows in a result. Larger results need a regular MySQL client.
 const ROWS_MAX: usize = 100_000;
 
 /// The answer to one statement.
@@ -14,7 +14,7 @@ pub struct StatementResult {
     pub statement: String,
     pub affected_rows: u64,
     pub last_insert_id: Option<u64>,
-    /// Empty for a statement without rows.
+    /// The column names. Empty for a statement without a result set.
     pub columns: Vec<String>,
     pub rows: Vec<Record>,
 }
@@ -78,7 +78,8 @@ fn record(row: Row) -> Record {
     Record(columns.iter().zip(values).map(pair).collect())
 }
 
-/// Numbers stay numbers where JSON can hold them exactly; decimals and times are texts; bytes that are no text are hexadecimal.
+/// Converts a value to JSON. Numbers stay numbers if JSON holds them exactly, decimals and times become strings, and
+/// binary data becomes hexadecimal.
 fn json(kind: ColumnType, value: Value) -> serde_json::Value {
     let Value::Bytes(bytes) = value else {
         return match value {
@@ -125,7 +126,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 impl StatementResult {
-    /// The rows as a table, or what was affected.
+    /// The rows as a table, or the number of affected rows.
     pub fn text(&self) -> String {
         if self.columns.is_empty() {
             return format!("OK, {} rows affected", self.affected_rows);
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn values_keep_their_kind() {
+    fn sql_values_are_converted_to_matching_json_types() {
         let cases = [
             (
                 ColumnType::MYSQL_TYPE_LONG,
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_tables_or_counts() {
+    fn a_result_is_printed_as_a_table_or_as_a_count_of_affected_rows() {
         let record = Record(vec![
             ("a".to_owned(), 1.into()),
             ("b".to_owned(), serde_json::Value::Null),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 const SAMPLE_ROWS: u64 = 2_000;
-/// A sample of a table with more rows is not random, because that would read all of them.
+/// A table with more rows than this is not sampled randomly, because that would read all of them.
 const SCANNED_ROWS_MAX: u64 = 2_000_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -131,7 +131,7 @@ impl TableReader {
                 columns: parts.iter().map(column).collect(),
             });
         }
-        // The estimate may be far behind just after a load.
+        // The server's row estimate may be far too low just after a load.
         let sql = format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM {own} LIMIT {}) AS t",
             SCANNED_ROWS_MAX + 1
@@ -142,7 +142,7 @@ impl TableReader {
         };
         self.sample(table, rows).await?;
         if rows > SCANNED_ROWS_MAX {
-            // The first rows of a table all have the same start of their key, so the index's statistics tell more.
+            // A sample of the first rows shares one key prefix, so the index statistics are more accurate.
             for part in parts.iter().filter(|it| it[3] == "1") {
                 if let (Some(spread), Ok(values @ 1.0..)) =
                     (table.spreads.get_mut(&column(part)), part[6].parse::<f64>())

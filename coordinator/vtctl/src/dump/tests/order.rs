@@ -28,7 +28,7 @@ fn replayed(dump: &Dump) -> Vec<String> {
 }
 
 #[test]
-fn what_depends_on_its_position_runs_in_order() {
+fn a_dump_that_depends_on_statement_order_is_run_in_order() {
     for (text, why) in [
         ("<trigger> <row>", "trigger x"),
         ("<row> TRUNCATE t; <row>", "emptied"),
@@ -129,7 +129,7 @@ fn ordinary_dumps_load_in_parallel() {
 }
 
 #[test]
-fn a_replay_has_the_statements_that_matter_and_names_the_keyspace() {
+fn an_ordered_import_skips_irrelevant_statements_and_uses_the_target_keyspace() {
     let text = "SET sql_log_bin = 0, @a = 1, foreign_key_checks = 0; USE mysql; DELETE FROM user WHERE 1; USE old;
         DROP TABLE IF EXISTS t; CREATE TABLE t (n INT); LOCK TABLES t WRITE; REPLACE INTO old.t VALUES (@a); UNLOCK TABLES;
         SELECT 'done'; TRUNCATE old.t;";
@@ -148,7 +148,7 @@ fn a_replay_has_the_statements_that_matter_and_names_the_keyspace() {
 }
 
 #[test]
-fn the_order_of_files_counts() {
+fn file_order_decides_whether_a_trigger_fires_on_imported_rows() {
     let file = |text: &str| Part::of_pipe("f.sql".into(), text.as_bytes()).unwrap();
     let schema = format!("{TABLE} {TRIGGER}");
     let found = survey(&dump(vec![file(&schema), file(ROW)]));
@@ -159,7 +159,7 @@ fn the_order_of_files_counts() {
 }
 
 #[test]
-fn nothing_runs_in_order_on_a_table_that_has_rows() {
+fn an_ordered_import_is_refused_if_a_table_already_has_rows() {
     let present = Present {
         tables: [("u".to_owned(), Vec::new())].into(),
         filled: ["u".to_owned()].into(),
@@ -173,7 +173,7 @@ fn nothing_runs_in_order_on_a_table_that_has_rows() {
 }
 
 #[test]
-fn a_table_that_is_there_cannot_be_made_from_a_query() {
+fn create_table_as_select_is_refused_if_the_table_exists() {
     let present = Present {
         tables: [("u".to_owned(), Vec::new())].into(),
         ..Present::default()
@@ -185,7 +185,7 @@ fn a_table_that_is_there_cannot_be_made_from_a_query() {
 }
 
 #[test]
-fn ids_are_checked_against_a_table_that_is_there() {
+fn generated_ids_for_an_existing_table_force_an_ordered_import() {
     let columns = vec!["id".to_owned(), "n".to_owned()];
     let tables = [("t".to_owned(), (columns, "id".to_owned()))].into();
     for (text, is_ordered) in [

@@ -6,7 +6,7 @@ use vt_proto::wire;
 
 use crate::{output::list, when};
 
-/// Characters of a statement that the text shows.
+/// The maximum number of characters of a statement in the text output.
 const STATEMENT_LENGTH_MAX: usize = 80;
 
 #[derive(Debug, Serialize)]

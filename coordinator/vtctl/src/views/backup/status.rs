@@ -11,7 +11,7 @@ use crate::{
     when,
 };
 
-/// How far back a replica set can go, how fresh that is, and how long a restore takes. `now_ms` is the leader's clock.
+/// One line with a replica set's restorable time range and how long a restore takes. `now_ms` is the leader's clock.
 pub fn line(set: &wire::SetBackups, now_ms: u64) -> String {
     let ago = |ms: u64| duration_text(now_ms.saturating_sub(ms));
     let reach = match set.from_ms.zip(set.until_ms) {
@@ -36,7 +36,7 @@ pub fn line(set: &wire::SetBackups, now_ms: u64) -> String {
     }
 }
 
-/// What a job does now.
+/// Describes the current step of a backup job.
 pub fn job_text(job: &wire::JobReport) -> Option<String> {
     let id = job
         .id

@@ -8,7 +8,7 @@ use crate::output::{self, duration_text, or_dash};
 /// GTID sets are cut to this many characters.
 const GTID_CHARACTERS_MAX: usize = 28;
 
-/// The tablets of one replica set.
+/// Formats the tablets of one replica set as a table.
 pub fn table(tablets: &[Tablet]) -> String {
     let headers = [
         "TABLET",
@@ -40,7 +40,7 @@ pub fn table(tablets: &[Tablet]) -> String {
     output::table(headers, tablets.iter().map(row))
 }
 
-/// Tablets of several replica sets: which one, in place of the transactions.
+/// Formats tablets of several replica sets. The table shows each tablet's replica set instead of its GTID set.
 pub fn table_across_sets(tablets: &[Tablet]) -> String {
     let headers = [
         "TABLET",
@@ -103,7 +103,7 @@ fn semi_sync(report: &Report) -> String {
     }
 }
 
-/// A GTID set for a table: each uuid by its first part, the count when it is still too long.
+/// Shortens a GTID set for a table by abbreviating each UUID. If it is still too long, shows the transaction count.
 pub fn short_gtid(text: &str) -> String {
     let Ok(set) = text.parse::<GtidSet>() else {
         return "?".to_owned();
@@ -134,7 +134,7 @@ mod tests {
     use crate::views::tablet::tests::replica;
 
     #[test]
-    fn rows_fit_and_say_what_matters() {
+    fn tablet_rows_fit_the_terminal_and_show_problems() {
         let mut blocked = Tablet::from(replica("zone1-101"));
         blocked.report.as_mut().unwrap().blocked = Some("disk full".to_owned());
         let silent = Tablet {

@@ -31,7 +31,7 @@ fn events(lines: &str) -> Vec<wire::EventView> {
     lines.enumerate().map(event).collect()
 }
 
-/// In epoch 3, after `a`, `b`, and with `c`.
+/// A replica set in epoch 3 with primary `c`. Its earlier primaries were `a` and `b`.
 fn set(phase: wire::phase::Phase, blocked: &str) -> ReplicaSet {
     let finished = |epoch: u64, primary: &str| wire::FinishedEpoch {
         epoch,
@@ -73,7 +73,7 @@ const SWITCHED: &str = "
     30040 switchover.establish c becomes primary of epoch 3 after b | switching_ms=30; epoch=3; primary_before=b; primary_after=c
     30140 failover.open c is open as primary of epoch 3 | establishing_ms=90; epoch=3";
 
-/// Kind, outcome, epoch, from, to, phases, total, later events.
+/// Summarizes a change in one line: kind, outcome, epoch, old and new primary, phases, total time, later events.
 fn short(change: &Change) -> String {
     let phases = change.phases.iter();
     let phases: Vec<String> = phases.map(|it| format!("{} {}", it.name, it.ms)).collect();
@@ -131,7 +131,7 @@ fn events_explain_the_last_change_or_that_of_an_epoch() {
             Some(2),
             "failover Overtaken 2 a->b [detect 1100, promise 80, drain 0] 1200 later 0".to_owned(),
         ),
-        // As versions before wrote them.
+        // Events in the format of older versions.
         (
             "0 failover.revoke epoch 2 of b is revoked: exited | primary b=exited
              50 failover.establish c becomes primary of epoch 3 from x:1-9 | revoking_ms=40
@@ -148,7 +148,7 @@ fn events_explain_the_last_change_or_that_of_an_epoch() {
 }
 
 #[test]
-fn what_is_not_known_is_said() {
+fn a_note_explains_why_a_change_is_not_recorded() {
     let cut = "90 failover.open b is open as primary of epoch 2 | establishing_ms=30; epoch=2";
     let cases: [(&str, u64, Option<u64>, &str); 6] = [
         ("", 1, None, "the primary has never changed"),
@@ -182,7 +182,7 @@ fn what_is_not_known_is_said() {
 }
 
 #[test]
-fn texts_say_what_was_seen_decided_and_who_waits() {
+fn the_text_shows_evidence_decisions_and_what_is_blocked() {
     let revoking = wire::phase::Phase::Revoking(wire::Revoking {
         previous: "b".to_owned(),
         reason: "silent".to_owned(),
@@ -210,7 +210,7 @@ fn texts_say_what_was_seen_decided_and_who_waits() {
 }
 
 #[test]
-fn keys_are_stable() {
+fn json_keys_of_the_explanation_are_stable() {
     let why = explain(&stable(), &events(FAILED_OVER), 1, None);
     let json = serde_json::to_value(why).unwrap();
     assert_eq!(json["change"]["outcome"], "open");

@@ -3,11 +3,11 @@
 use super::{Change, ChangeOutcome, TimedEvent, Why};
 use crate::output::{duration_text, or_dash, table};
 
-/// What somebody saw is cut to so many characters: sets of transactions are long. JSON has it whole.
+/// Evidence is truncated to this many characters, because GTID sets are long. The JSON output has it in full.
 const SEEN_CHARACTERS_MAX: usize = 200;
 
 impl Why {
-    /// What happened, who saw what, how long it took, what was decided, who waits.
+    /// Formats the change of primary, its evidence, its timing, the decisions, and what is still blocked.
     pub fn text(&self) -> String {
         let mut parts = vec![self.head()];
         parts.extend(self.note.clone());

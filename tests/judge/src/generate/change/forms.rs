@@ -20,20 +20,20 @@ pub const CHANGES: &[&str] = &[
     "WITH x AS (SELECT {b.for.a} AS k FROM {b}{b.where}) UPDATE {a} SET {a.set} WHERE {a.for.b} IN (SELECT k FROM x)",
     "UPDATE {a} SET {a.field} = IF([EXISTS (SELECT 1 FROM {b} WHERE {a.on.b})|(SELECT COUNT(*) FROM {b} WHERE {a.on.b}) > 1], {a.field}, NULL)\
         [|, {a.set}] WHERE [{a.few}|{a.filter}]",
-    // A row with several partners changes once.
+    // A row that matches several joined rows must change only once.
     "account/member orders/item: UPDATE {a} JOIN {b} ON [{a.tie.b}|a.id = {b.number}] SET a.total = a.total % 5 + 1 WHERE {b.filter}",
     "[DELETE a FROM|DELETE FROM a USING] {a} JOIN {b} ON {a.on.b} WHERE [{a.key} = {a.value}|{b.key} = {b.value} AND {a.filter}]",
     "DELETE a FROM {a} LEFT JOIN {b} ON {a.on.b} WHERE {b.key} IS NULL AND {a.few}",
     "DELETE FROM {a} WHERE {a.asks.b} [AND {a.key} = {a.value}|ORDER BY {a.order} LIMIT [1|2]]",
     "DELETE FROM {a} WHERE ({a.primary}) IN (SELECT * FROM (SELECT {a.primary} FROM {a} ORDER BY {a.order} LIMIT [1|2]) x)",
-    // Of rows with one key the order decides, or they are the same.
+    // Among rows with the same key, either the order decides which one is kept, or they are identical.
     "[INSERT IGNORE|INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b}{b.where} ORDER BY {b.order}[| {limit}]",
     "INSERT IGNORE INTO {a.table} SELECT {a.keyed.b} FROM {b}[{b.where}| JOIN {c} ON {b.on.c}{c.where}| WHERE {b.asks.c}]",
     "customer/account/member customer/account/member: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.keyed.b} FROM {b}{b.where}\
         [ ORDER BY b.id| ORDER BY {b.order} {limit}]",
     "orders/item orders/item/customer: [INSERT IGNORE|REPLACE] INTO {a.table} SELECT {a.row.b} FROM {b} WHERE {b.key} BETWEEN 0 AND 100 \
         AND [{b.filter}|{b.asks.c}] ORDER BY {b.primary}",
-    // Inside each shard, or in batches. Of rows with one key, any is as good as another.
+    // These run inside each shard, or in batches. Among rows with the same key, it does not matter which one is kept.
     "INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} FROM {b}[|{b.where}| {join} {c} ON {b.tie.c}{c.where}| WHERE {b.asks.c}]",
     "customer/orders/item customer/orders/item/account orders/item/country: INSERT IGNORE INTO {a.table} SELECT [|DISTINCT ]{a.keyed.b} \
         FROM {b}[|{b.where}| {onward} {c} ON {b.tie.c}][| ORDER BY {b.any}{direction}]",

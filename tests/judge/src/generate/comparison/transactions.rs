@@ -8,11 +8,11 @@ use super::{KEYSPACE, SeedComparison, Side};
 use crate::generate::dice::Dice;
 use crate::report::Report;
 
-/// Each statement of a transaction has its own range of ids and phones, so none fails.
+/// Each statement of a transaction gets its own range of ids and phone numbers, so that none fails on a duplicate.
 const RANGE: usize = 1_000;
 
 fn statement(dice: &mut Dice, index: usize) -> String {
-    // Enough for a long list in each of four shards.
+    // Use enough numbers to give each of four shards a long list.
     let numbers = 0..dice.between(40, 70);
     let list = Vec::from_iter(numbers.clone().map(|it| it.to_string())).join(", ");
     let filter = format!("{} IN ({list})", dice.word(&["id", "phone", "calls"]));
@@ -41,7 +41,8 @@ fn statement(dice: &mut Dice, index: usize) -> String {
 }
 
 impl SeedComparison {
-    /// At a router it gets a new session: an old one has met the variables of all hints, and so handles them differently.
+    /// Runs one generated transaction. On a router it uses a new session, because an old one has already seen the
+    /// hints' variables and handles them differently.
     pub async fn transaction(&mut self, dice: &mut Dice, report: &mut Report) -> Result<()> {
         let Side::Router(old) = &self.side else {
             return self.compare_transaction(dice, report).await;
@@ -54,7 +55,7 @@ impl SeedComparison {
         done
     }
 
-    /// Afterwards both sides must have the same rows, and the lookup an entry for each.
+    /// Runs a transaction on both sides. They must then have the same rows, and the lookup table an entry for each row.
     async fn compare_transaction(&mut self, dice: &mut Dice, report: &mut Report) -> Result<()> {
         let (begin, end) = *dice.pick(&[
             ("BEGIN", "COMMIT"),

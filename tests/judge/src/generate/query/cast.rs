@@ -4,18 +4,19 @@ use crate::generate::dice::Dice;
 use crate::generate::tables::{Column, Table};
 use crate::generate::values::{Class, Kind};
 
-/// Which values a statement compares with each other.
+/// Which types of values a generated statement may compare with each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparing {
-    /// Those of one type, and exact numbers. It is for changes, where a warning is an error that depends on the server's plan.
+    /// Only values of the same type, and exact numbers. Used for writes, where a warning becomes an error that depends
+    /// on the server's plan.
     Alike,
-    /// Also texts of different collations, numbers of all kinds, and dates with moments.
+    /// Also strings of different collations, numbers of all types, and dates with datetimes.
     Related,
-    /// Also texts with numbers, and literals in odd forms.
+    /// Also strings with numbers, and literals in unusual forms.
     Anything,
 }
 
-/// A table under its alias.
+/// A table with its alias in a template.
 #[derive(Debug, Clone, Copy)]
 pub struct Role<'a> {
     pub alias: &'static str,
@@ -23,10 +24,10 @@ pub struct Role<'a> {
     comparing: Comparing,
 }
 
-/// Sharded alike, but for the reference table.
+/// The tables that are chosen most often. They are sharded the same way, except for the reference table.
 const FAVOURED: &str = "customer/customer/orders/orders/orders/item/item/account/member/country";
 
-/// Most let many rows through, and some are true of the NULLs of an outer join. `@` is a column and `?` a value.
+/// Filter templates: `@` is a column and `?` a value. Most match many rows, and some match the NULLs of an outer join.
 const FILTERS: [&str; 12] = [
     "@ = ?",
     "@ IN (?, ?, ?, ?)",
@@ -42,7 +43,7 @@ const FILTERS: [&str; 12] = [
     "(@ > ?) IS NOT TRUE",
 ];
 
-/// Four tables: those that are named, then any.
+/// Chooses a template's four tables: first from `names`, then at random.
 pub fn cast<'a>(
     dice: &mut Dice,
     tables: &'a [Table],
@@ -55,12 +56,12 @@ pub fn cast<'a>(
         let last = roles.last().map(|it| it.table.name);
         let wanted = match (names.next(), last) {
             (Some(named), _) => named,
-            // Nothing but the table itself is sharded like one of the rarer ones.
+            // A rarer table shares its sharding with no other table, so sometimes choose the same table again.
             (None, Some(last)) if !FAVOURED.contains(last) && dice.chance(35) => last,
             _ if dice.chance(70) => FAVOURED,
             _ => dice.pick(tables).name,
         };
-        // MySQL lets no subquery read the table that is changed.
+        // MySQL does not allow a subquery to read the table that is being changed.
         let changed = roles.first().filter(|_| comparing == Comparing::Alike);
         let changed = changed.map(|it| it.table.name);
         let found: Vec<&Table> = wanted
@@ -147,7 +148,7 @@ impl Role<'_> {
         text
     }
 
-    /// The sharding keys are equal, or now and then only their first columns. Where they cannot be compared, something else is.
+    /// A join condition on the sharding keys, sometimes only their first columns, or on other columns if types differ.
     fn tie(self, other: Role<'_>, dice: &mut Dice) -> String {
         let (ones, others) = (&self.table.columns, &other.table.columns);
         if !self.meets(ones[0].kind, others[0].kind) {
@@ -165,7 +166,7 @@ impl Role<'_> {
         equal.join(" AND ")
     }
 
-    /// A value of each table, such that some are likely to be equal.
+    /// Chooses a value from each table, such that some rows are likely to match.
     pub fn pair(self, other: Role<'_>, dice: &mut Dice) -> (String, String) {
         let mut pairs: Vec<(&Column, &Column)> = Vec::new();
         for one in &self.table.columns {
@@ -204,8 +205,8 @@ impl Role<'_> {
         }
     }
 
-    /// A value for each column, from a row of the source where it has one that fits. If not whole, only the primary key is taken from
-    /// there: then it does not matter which of two rows with one key is inserted.
+    /// A value for each column, taken from a fitting column of `source` if there is one. Unless `is_whole`, only the
+    /// primary key is taken from there, so it does not matter which of two rows with the same key is inserted.
     fn row(self, source: Role<'_>, is_whole: bool, dice: &mut Dice) -> String {
         let mut values = Vec::new();
         for (place, column) in self.table.columns.iter().enumerate() {
@@ -218,7 +219,7 @@ impl Role<'_> {
             };
             let mut fitting: Vec<&Column> = source.table.columns.iter().filter(fits).collect();
             if place == 0 && dice.chance(70) {
-                // The source's own key, if that fits.
+                // Prefer the source's own key, if its type fits.
                 fitting.truncate(1);
             }
             values.push(match one_of(&fitting, dice) {
@@ -239,7 +240,7 @@ fn is_sortable(kind: Kind) -> bool {
     kind.class() != Class::Json
 }
 
-/// Their sums do not depend on the order of adding.
+/// Whether the type is an exact number, whose sum does not depend on the order of addition.
 fn is_exact(kind: Kind) -> bool {
     matches!(
         kind,
@@ -258,7 +259,7 @@ fn is_date(kind: Kind) -> bool {
     matches!(kind, Kind::Date | Kind::DateTime | Kind::Timestamp)
 }
 
-/// MySQL finds no collation for the two, or cannot convert every value.
+/// Whether MySQL cannot compare the two types: they have no common collation, or not every value can be converted.
 fn clashes(one: Kind, two: Kind) -> bool {
     let is_usual = matches!(two, Kind::Text | Kind::Long | Kind::Enum | Kind::Set);
     match one {

@@ -24,7 +24,7 @@ impl Writer<'_> {
         self.filled(forms, comparing).0
     }
 
-    /// A statement, and the table that it changes, which is always a.
+    /// Generates a write from a template, and returns it with the table that it changes, which is always table a.
     pub fn change_from(&mut self, forms: &[&'static str]) -> (String, &'static str) {
         self.filled(forms, Comparing::Alike)
     }
@@ -45,7 +45,7 @@ impl Writer<'_> {
 struct Filler<'a> {
     dice: &'a mut Dice,
     roles: &'a [Role<'a>],
-    /// The blanks that have been filled.
+    /// The placeholders that have been filled so far, with their SQL.
     known: BTreeMap<String, String>,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Filler<'a> {
                 let second = other.unwrap_or(role).alias;
                 self.fill(&form.replace('@', role.alias).replace('#', second))
             }
-            // Both ends of a comparison are drawn together.
+            // Both sides of a comparison are chosen together.
             (None, Some(other)) if word == "for" => {
                 let (own, theirs) = role.pair(other, self.dice);
                 let reverse = format!("{}.for.{}", other.alias, role.alias);
@@ -108,7 +108,7 @@ fn phrase(name: &str) -> Option<&'static str> {
     PHRASES.iter().find(|it| it.0 == name).map(|it| it.1)
 }
 
-/// Of a text behind an opening bracket: the parts up to the closing one, and what follows it.
+/// Splits the text after an opening bracket into the alternatives up to the closing bracket, and the rest.
 fn bracketed(text: &str) -> (Vec<&str>, &str) {
     let mut parts = Vec::new();
     let (mut depth, mut start) = (0_usize, 0);

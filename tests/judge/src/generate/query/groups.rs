@@ -1,7 +1,7 @@
 //! Templates for groups and windows that are entirely in one shard, and for those that span shards.
 
 pub const GROUPS: &[&str] = &[
-    // By the sharding key.
+    // Groups by the sharding key.
     "SELECT {a.keys}, {a.sum} AS n, {a.summary} FROM {a}{a.where} GROUP BY {a.keys}[| HAVING [n|{a.sum}|{a.sum3}] {enough}]\
         [| ORDER BY [n|{a.sum}|{a.sum3}]{direction}, {a.keys} {limit}]",
     "SELECT {a.key} AS k, {a.group} AS g, {a.sum} AS n FROM {a}{a.where} GROUP BY [k, g|1, 2|{a.group}, {a.key}][| HAVING n {enough}] \
@@ -13,12 +13,12 @@ pub const GROUPS: &[&str] = &[
     "SELECT {b.key}, {a.sum} AS n FROM {a} LEFT JOIN {b} ON {a.tie.b} AND {b.filter} GROUP BY {b.key}[| HAVING n {enough}]\
         [| ORDER BY n DESC, 1 {limit}]",
     "SELECT DISTINCT {b.key}[|, {a.number} % 2] FROM {a} LEFT JOIN {b} ON {a.tie.b} AND {b.filter}",
-    // So do keys that an expression makes equal.
+    // Groups also span shards if an expression makes different keys equal.
     "customer/orders/item: SELECT [{a.key} % 3|{a.key} > 2|SIGN({a.key})] AS g, {a.summary} FROM {a} GROUP BY [g|1][| ORDER BY g {limit}]",
     "person/session: SELECT COUNT(*) AS n FROM {a} GROUP BY [{a.key} COLLATE utf8mb4_general_ci|LOWER({a.key})|{a.key}] \
         ORDER BY n DESC[| {limit}]",
     "SELECT {a.key}, {a.sum} FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} GROUP BY {a.key} WITH ROLLUP",
-    // By something else.
+    // Groups by a column other than the sharding key.
     "SELECT {a.group} AS g, {a.sum} AS n, {a.summary} FROM {a}{a.where} GROUP BY [g|1|{a.group}][| HAVING [n|{a.sum3}] {enough}]\
         [| ORDER BY [n{direction}, g|2 DESC, 1|g{direction}|{a.sum3}, 1][| {limit}]]",
     "SELECT {a.group}, {b.summary} FROM {a} {join} {b} ON {a.on.b}[{a.where}|{b.where}] GROUP BY [1|{a.group}]\
@@ -27,14 +27,14 @@ pub const GROUPS: &[&str] = &[
         GROUP BY g, h[| ORDER BY n{direction}, g, h {limit}]",
     "SELECT {a.sum} AS n FROM {a}[| JOIN {b} ON {a.tie.b}] GROUP BY {a.group} ORDER BY n{direction}[| {limit}]",
     "country: SELECT a.id, {b.summary}, COUNT({b.key}) FROM {a} {join} {b} ON {a.on.b} GROUP BY a.id[| ORDER BY 3 DESC, 1 {limit}]",
-    // An alias with the name of a column: each clause has its own rule for which is meant.
+    // An alias with the same name as a column. Each clause has its own rule for resolving the name.
     "orders/item: SELECT a.customer_id % 3 AS customer_id, {a.sum} AS n FROM {a} GROUP BY [customer_id|1|a.customer_id % 3]\
         [| ORDER BY customer_id{direction}, n {limit}]",
     "orders: SELECT a.id AS customer_id, COUNT(*) AS n FROM {a} GROUP BY [1|a.id|id][| ORDER BY customer_id{direction} {limit}]",
     "orders: SELECT a.customer_id, [SUM|MAX](a.id) AS id FROM {a} GROUP BY customer_id HAVING [id|MIN(id)] {enough} \
         ORDER BY id{direction}, 1 {limit}",
     "account/member: SELECT COUNT(*) AS total FROM {a} GROUP BY a.total[| HAVING total {enough}] ORDER BY total{direction} {limit}",
-    // One group, also of no rows.
+    // Aggregates without GROUP BY, which return one row even for empty input.
     "SELECT {a.summary}, {b.sum}, COUNT(DISTINCT [{a.key}|{b.key}]) FROM {a} {join} {b} ON {a.on.b}[{a.where}|{b.where}]\
         [||| HAVING COUNT(*) {enough}]",
     "SELECT COUNT(DISTINCT {a.key}), COUNT(DISTINCT {a.any}), AVG({a.number}) FROM {a} WHERE [{a.filter}|{a.few}|{a.asks.b}|1 = 0]",
@@ -45,7 +45,7 @@ pub const GROUPS: &[&str] = &[
         |n >= (SELECT COUNT(*) FROM {b} WHERE {b.for.a} = g)]",
     "SELECT {a.key}, COUNT(*) FROM {a} GROUP BY {a.key} HAVING COUNT(*) >= [ALL (SELECT COUNT(*) FROM {a} GROUP BY {a.key})\
         |(SELECT AVG(x.n) FROM (SELECT COUNT(*) AS n FROM {a} GROUP BY {a.key}) x)]",
-    // Windows.
+    // Window functions.
     "SELECT {a.primary}, [{rank}|SUM({a.number})|LAG({a.number})|COUNT(*)] OVER ({a.partition} ORDER BY {a.order}) AS w FROM {a}{a.where}\
         [| ORDER BY w{direction}, {a.primary} {limit}]",
     "SELECT {a.primary}, COUNT(*) OVER (PARTITION BY {a.keys}) AS w, {rank} OVER v AS r FROM {a}{a.where} \
@@ -71,11 +71,11 @@ pub const GROUPS: &[&str] = &[
     "SELECT DISTINCT {a.computed} AS g[|, {a.any}] FROM {a}{a.where}",
     "SELECT DISTINCT [{a.any}|{a.computed}] AS g FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where} ORDER BY [g|1]{direction} {limit}",
     "SELECT DISTINCT a.* FROM {a} {onward} {b} ON {a.tie.b}{b.where} ORDER BY {a.order} {limit}",
-    // Counts of distinct keys add up, unless something else splits or joins the groups.
+    // The shards' counts of distinct sharding keys can be added up, unless something else splits or merges the groups.
     "SELECT {a.group} AS g, COUNT(DISTINCT {a.key}[|, {a.number}]), {a.sum} FROM {a}[| {join} {b} ON {a.tie.b}]{a.where} \
         GROUP BY g[|| WITH ROLLUP]",
     "SELECT [SUM|AVG]({a.number} / [3|7|7e0])[|| * 1000], ROUND(SUM({a.number} / 3), 4) FROM {a}[| JOIN {b} ON {a.tie.b}]{a.where}",
-    // An average has more digits than it shows.
+    // AVG has more digits internally than it displays.
     "SELECT [{a.group}|{a.key}] AS g, [|ROUND(AVG({a.number}) * 100, 2), ]AVG({a.number})[| * 1000000| * 0.5 + 1| - COUNT(*)] AS n \
         FROM {a} GROUP BY g[| HAVING [n|AVG({a.number}) * 3] [=|>|<=] [1|4|1.3333|2.6667]]",
     // Groups in derived tables and common table expressions.

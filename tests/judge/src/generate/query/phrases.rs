@@ -2,7 +2,7 @@
 
 pub const PHRASES: &[(&str, &str)] = &[
     ("join", "[JOIN|JOIN|JOIN|LEFT JOIN|LEFT JOIN|RIGHT JOIN]"),
-    // The tables before it keep their place in the order.
+    // Join types that keep the rows of the preceding tables in their sort position.
     ("onward", "[JOIN|JOIN|LEFT JOIN]"),
     ("direction", "[|| DESC| DESC| ASC]"),
     (
@@ -14,7 +14,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "[FOR UPDATE|FOR UPDATE SKIP LOCKED|FOR UPDATE SKIP LOCKED|FOR UPDATE NOWAIT|FOR SHARE|LOCK IN SHARE MODE]",
     ),
     ("not", "[||NOT ]"),
-    // True of most counts and sums.
+    // Conditions that most counts and sums satisfy.
     ("enough", "[> 0|> 1|>= 1|<> 1|< 3|<= 49|BETWEEN 1 AND 10]"),
     (
         "where",
@@ -24,7 +24,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "few",
         "[{@.key} = {@.value}|{@.key} IN ({@.value}, {@.value2}, {@.value3})|{@.key} IN ({@.value}, {@.value2}, {@.value3})]",
     ),
-    // No stored moment lies near these bounds.
+    // No stored date or time is near these bounds.
     (
         "recent",
         "{@.moment} [> NOW() - INTERVAL 200 YEAR|< NOW() + INTERVAL 200 YEAR|>= CURDATE() - INTERVAL 70000 DAY]",
@@ -40,7 +40,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "[{@.match.#}|{@.match.#}|{@.match.#}|{@.match.#}|{@.match.#} AND [{@.filter3}|{#.filter3}]\
         |[{@.tie.#} AND {@.link.#}|{@.for.#} <=> {#.for.@}|({@.tie.#} OR {@.link.#})|{@.tie.#} AND {@.number} <= {#.number}]]",
     ),
-    // The table, or a part of it under the same alias.
+    // The table itself, or a derived table with some of its rows under the same alias.
     (
         "source",
         "[{@}|{@}|{@}|(SELECT * FROM {@} WHERE {@.filter4}) @|(SELECT * FROM {@} ORDER BY {@.order2} {limit}) @]",
@@ -50,7 +50,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "[{@.any2}|{@.any2}|{@.any2}|{@.any2} IS NULL|{@.number2} % 3|COALESCE({@.number2}, 2)|LOWER({@.text})|LENGTH({@.text})\
         |DATE({@.moment})|CASE WHEN {@.filter5} THEN 0 ELSE 1 END]",
     ),
-    // It leaves no ties between rows of the table.
+    // A sort order that leaves no ties between rows of the table.
     (
         "order",
         "[|{@.sort}{direction}, |{@.sort}{direction}, ][{@.primary}|{@.backwards}]",
@@ -60,7 +60,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "[{@.any3}|{@.any3}|{@.number3}|{@.number3} % 3|DATE({@.moment})|YEAR({@.moment})|SUBSTRING({@.text}, 1, 1)\
         |CASE WHEN {@.number3} > 2 THEN 'many' WHEN {@.number3} > 0 THEN 'few' END]",
     ),
-    // Expressions of many types, in which no two different values are equal.
+    // Expressions of many types, in which no two different values compare as equal.
     (
         "computed",
         "[DATE({@.moment})|DATE_FORMAT({@.moment}, '%Y-%m')|YEAR({@.moment} - INTERVAL 500 YEAR)|TIME({@.moment})|LAST_DAY({@.moment})|HEX({@.text})\
@@ -87,7 +87,7 @@ pub const PHRASES: &[(&str, &str)] = &[
         "partition",
         "[PARTITION BY {@.keys}|PARTITION BY {@.keys}|PARTITION BY {@.key}, {@.group}|PARTITION BY {@.group}|]",
     ),
-    // A condition on the first table that asks the second.
+    // A condition on the first table, with a subquery on the second.
     (
         "asks",
         "[{not}EXISTS (SELECT [1|*] FROM {#} WHERE {@.on.#}[| AND {#.filter}])\

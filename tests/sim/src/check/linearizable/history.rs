@@ -8,16 +8,16 @@ pub struct Change {
     pub record: String,
     /// The revision that the record must have; zero: it must not exist.
     pub expected: u64,
-    /// None deletes it.
+    /// The new value. `None` deletes the record.
     pub value: Option<String>,
 }
 
-/// What a client asked.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
-    /// All of them as they are at one moment.
+    /// Reads all these records atomically.
     Read { records: Vec<String> },
-    /// All changes or none.
+    /// Applies all the changes or none.
     Write { changes: Vec<Change> },
 }
 
@@ -30,22 +30,22 @@ impl Call {
     }
 }
 
-/// What the client was told.
+/// The response that a client received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Revision and value of each record in the order of the call; nothing where it does not exist.
+    /// The revision and value of each requested record, in order; `None` for one that does not exist.
     Read { found: Vec<Option<(u64, String)>> },
     /// The changes took effect at this revision.
     Written { revision: u64 },
     /// Nothing changed: this record was at another revision than expected.
     Conflict { record: String, found: u64 },
-    /// Nothing changed, for a reason that says nothing of the records.
+    /// The request was refused and changed nothing, for a reason unrelated to the records' state.
     Refused,
-    /// It may have happened, may happen yet, or never will.
+    /// The request may have taken effect, may still do so, or may never.
     Unknown,
 }
 
-/// An operation of a history.
+/// Identifies an operation in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OperationId(usize);
 
@@ -59,7 +59,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// When it was answered with something that is known.
+    /// The time of the response, unless there was none or its outcome is unknown.
     pub(super) fn answered(&self) -> Option<u64> {
         match &self.answer {
             Some((at, answer)) if *answer != Answer::Unknown => Some(*at),
@@ -67,7 +67,7 @@ impl Operation {
         }
     }
 
-    /// Whether an order has to place it, or may.
+    /// Whether the search must consider this operation. Refused calls and unanswered reads are ignored.
     pub(super) fn matters(&self) -> bool {
         let answer = self.answer.as_ref().map(|(_, answer)| answer);
         let is_read = matches!(self.call, Call::Read { .. });
@@ -121,7 +121,7 @@ pub struct History {
 }
 
 impl History {
-    /// A client asks. Times may be of any unit; of two events at one time, calls count as earlier than answers.
+    /// Records a call. Times may be in any unit; at equal times, calls count as earlier than responses.
     pub fn call(&mut self, client: u64, at: u64, call: Call) -> OperationId {
         self.operations.push(Operation {
             client,
@@ -132,10 +132,10 @@ impl History {
         OperationId(self.operations.len() - 1)
     }
 
-    /// The client was answered. A retry with the same request id is one operation: it is answered once.
+    /// Records the response to a call. Retries with the same request id are one operation, with one response.
     ///
     /// # Panics
-    /// If it was answered before, or if the answer does not fit the call.
+    /// If the call already has a response, or if the response does not fit the call.
     pub fn answer(&mut self, id: OperationId, at: u64, answer: Answer) {
         let operation = &mut self.operations[id.0];
         assert!(operation.answer.is_none(), "answered twice: {operation}");

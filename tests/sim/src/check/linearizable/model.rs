@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::history::{Answer, Call, Change, Operation};
 
-/// What a record holds if nobody ever read it: such values are all the same to the search.
+/// A placeholder for any value that no client ever read: the search treats all such values as equal.
 const NEVER_READ: &str = "something that nobody read";
 
-/// One record. Revisions only grow: `floor` is one that a later revision exceeds.
+/// The state of one record. Revisions only grow: any later revision is greater than `floor`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Record<'a> {
     Absent {
@@ -17,7 +17,7 @@ pub(super) enum Record<'a> {
         revision: u64,
         value: &'a str,
     },
-    /// Left by a write without an answer: the first to see its revision tells it.
+    /// Written by an unanswered write. The revision is unknown until an operation observes it.
     After {
         floor: u64,
         value: &'a str,
@@ -32,7 +32,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The record as it must be if its revision is this (zero: it does not exist).
+    /// The record's state, given that its revision is `found` (zero: absent). `None` if that is impossible.
     fn seen_at(&self, found: u64) -> Option<Self> {
         match self {
             Record::Absent { .. } => (found == 0).then(|| self.clone()),
@@ -44,7 +44,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The record as it must be if a read finds this.
+    /// The record's state, given that a read returned `found`. `None` if that is impossible.
     fn read(&self, found: Option<&(u64, String)>) -> Option<Self> {
         let Some((revision, found)) = found else {
             return self.seen_at(0);
@@ -56,7 +56,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The record after a change at a revision that is known or not.
+    /// The record's state after a change at revision `at`, which may be unknown.
     fn changed(&self, value: Option<&'a str>, at: Option<u64>) -> Option<Self> {
         let floor = self.floor();
         match (value, at) {
@@ -69,17 +69,17 @@ impl<'a> Record<'a> {
     }
 }
 
-/// All records of a partition, by their places in the list of its names.
+/// All records of a partition, indexed like its list of record names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct State<'a>(Vec<Record<'a>>);
 
 impl State<'_> {
-    /// None of so many records exists.
+    /// The initial state, in which all `records` records are absent.
     pub(super) fn without(records: usize) -> Self {
         Self(vec![Record::Absent { floor: 0 }; records])
     }
 
-    /// The state in words.
+    /// Formats the state for a failure report.
     pub(super) fn tell(&self, names: &[&str]) -> String {
         let records = names
             .iter()
@@ -93,20 +93,20 @@ impl State<'_> {
     }
 }
 
-/// An operation as the search places it.
+/// An operation, with the data that the search needs to order it.
 #[derive(Clone, Debug)]
 pub(super) struct PlacedOperation<'a> {
     pub(super) operation: &'a Operation,
-    /// The places of the records that it touches, in the order of its call.
+    /// The indexes of the records that the operation accesses, in the order of its call.
     places: Vec<usize>,
-    /// Its answer counts. Otherwise it is a write that may have happened.
+    /// Whether the operation has a response. If not, it is a write that may have taken effect.
     answered: bool,
-    /// Where a write without an answer took effect, if it did: somebody found a value that is its own.
+    /// The revision at which an unanswered write took effect, known if a read returned a value only it wrote.
     found_at: Option<u64>,
-    /// A write without an answer whose values nobody found.
+    /// Whether this is an unanswered write whose values no read returned.
     never_read: bool,
-    /// An earlier step that can come wherever this one can, to the same effect: it is placed first, so that of many alike only
-    /// their number matters.
+    /// An earlier step that is interchangeable with this one. The search places it first, so that it tries only how
+    /// many equivalent steps took effect, not which.
     stand_in: Option<usize>,
 }
 
@@ -125,7 +125,7 @@ impl<'a> PlacedOperation<'a> {
         }
     }
 
-    /// The operation as if it had not been answered; nothing if it does not matter then.
+    /// The operation as if it had no response. `None` for a read, which then constrains nothing.
     pub(super) fn open(operation: &'a Operation, names: &[&str]) -> Option<Self> {
         let write = matches!(operation.call, Call::Write { .. });
         write.then(|| Self {
@@ -134,8 +134,8 @@ impl<'a> PlacedOperation<'a> {
         })
     }
 
-    /// Whether the state of the records alone tells if this can still come. So it is with a write without an answer that
-    /// expects a revision: once it came, or another came in its place, no record has that revision again.
+    /// Whether the records' state alone shows if this step can still take effect. That holds for an unanswered write
+    /// that expects a revision: after it or a competing write, no record has that revision again.
     pub(super) fn is_told_by_state(&self) -> bool {
         !self.answered && self.changes().iter().any(|change| change.expected != 0)
     }
@@ -151,13 +151,13 @@ impl<'a> PlacedOperation<'a> {
         }
     }
 
-    /// The values that it writes, with the places of their records.
+    /// The values that this step writes, with the indexes of their records.
     fn values(&self) -> impl Iterator<Item = (usize, &'a str)> {
         let both = self.places.iter().zip(self.changes());
         both.filter_map(|(place, change)| Some((*place, change.value.as_deref()?)))
     }
 
-    /// The values that it found, with the places of their records and their revisions.
+    /// The values that this step read, with the indexes of their records and their revisions.
     fn found(&self) -> impl Iterator<Item = ((usize, &'a str), u64)> {
         let found = match &self.operation.answer {
             Some((_, Answer::Read { found })) if self.answered => found.as_slice(),
@@ -178,7 +178,7 @@ impl<'a> PlacedOperation<'a> {
         self.answered.then(|| self.operation.answered()).flatten()
     }
 
-    /// The state after this operation, if it can come next. One without an answer comes only if it changes something.
+    /// The state after this operation, if it can come next. An unanswered one is placed only if it changes something.
     pub(super) fn take(&self, state: &State<'a>) -> Option<State<'a>> {
         let answer = self.operation.answer.as_ref().map(|(_, answer)| answer);
         match (&self.operation.call, answer.filter(|_| self.answered)) {
@@ -214,7 +214,7 @@ impl<'a> PlacedOperation<'a> {
         changes: &'a [Change],
         at: Option<u64>,
     ) -> Option<State<'a>> {
-        // Most writes that may have happened cannot come next: tell it before anything is copied.
+        // Most unanswered writes cannot come next, so check that before the state is cloned.
         let mut both = changes.iter().zip(&self.places);
         if !both.all(|(change, place)| state.0[*place].seen_at(change.expected).is_some()) {
             return None;
@@ -230,8 +230,8 @@ impl<'a> PlacedOperation<'a> {
     }
 }
 
-/// What all operations together tell of the writes without answers, in order of their calls: where they took effect, if they
-/// did, and which of them are alike. Without it the search would try every set of them.
+/// Infers from all operations, for each unanswered write in call order, at which revision it took effect (if it did)
+/// and which others are equivalent. Otherwise the search would try every subset of those writes.
 pub(super) fn put_together(mut steps: Vec<PlacedOperation<'_>>) -> Vec<PlacedOperation<'_>> {
     let found: BTreeMap<(usize, &str), u64> =
         steps.iter().flat_map(PlacedOperation::found).collect();

@@ -7,23 +7,23 @@ use super::model::{PlacedOperation, State};
 
 /// How the search ended.
 pub(super) enum Searched<'a> {
-    /// There is an order.
+    /// A valid order exists.
     Found,
-    /// There is none.
+    /// No valid order exists.
     None(Furthest<'a>),
-    /// More states than allowed.
+    /// The search exceeded its limit on states.
     GaveUp,
 }
 
-/// The longest order that was found, as places in the list of steps, and the state that it leaves.
+/// The longest valid order found, as indexes into the list of steps, and the resulting state.
 pub(super) struct Furthest<'a> {
     pub(super) order: Vec<usize>,
     pub(super) state: State<'a>,
 }
 
-/// Calls and answers in order of time, as a list from which placed operations are taken out and put back.
+/// Calls and responses in time order, as a linked list from which the search removes and restores operations.
 struct Events {
-    /// The step of each event and whether it is its answer. The last place is the list's head and end.
+    /// For each event, its step and whether it is the response. The last index is the list's head and end.
     events: Vec<(usize, bool)>,
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -90,8 +90,7 @@ impl Events {
     }
 }
 
-/// A number that stands for a step (splitmix64, twice). A set of steps is known by the exclusive or of its marks: two sets share
-/// one only by a miracle.
+/// A step's 128-bit hash (splitmix64, twice). The XOR of hashes identifies a set of steps; collisions are negligible.
 fn mark(step: usize) -> u128 {
     let half = |seed: u64| {
         let mut mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -103,7 +102,7 @@ fn mark(step: usize) -> u128 {
     half(seed) << 64 | half(seed + 1)
 }
 
-/// Looks for an order of the steps that begins without any of so many records.
+/// Searches for a valid order of the steps, starting with all `records` records absent.
 pub(super) fn search<'a>(
     steps: &[PlacedOperation<'a>],
     records: usize,
@@ -114,7 +113,7 @@ pub(super) fn search<'a>(
     let mut state = State::without(records);
     let mut placed = 0u128;
     let mut is_placed = vec![false; steps.len()];
-    // What the state tells by itself is not remembered beside it.
+    // Steps that can be inferred from the state are left out of the memoization key.
     let mark = |step: usize| match steps[step].is_told_by_state() {
         true => 0,
         false => mark(step),
@@ -148,7 +147,7 @@ pub(super) fn search<'a>(
             let order = stack.iter().map(|(place, _)| events.events[*place].0);
             furthest = (owed, order.collect(), state.clone());
         }
-        // An answer came before anything that can be next: the last choice was wrong.
+        // A response was reached before any call that can be placed next, so backtrack.
         let Some((call, before)) = stack.pop() else {
             let (_, order, state) = furthest;
             return Searched::None(Furthest { order, state });

@@ -118,7 +118,7 @@ fn linearizable_histories_are_accepted() {
 }
 
 #[test]
-fn histories_that_no_order_explains_are_found() {
+fn histories_that_are_not_linearizable_are_rejected() {
     for (what, text) in [
         (
             "stale read",
@@ -190,7 +190,7 @@ fn histories_that_no_order_explains_are_found() {
 }
 
 #[test]
-fn an_explanation_names_the_answer_that_made_it_impossible() {
+fn a_failure_report_names_the_first_response_that_breaks_linearizability() {
     let mut text = String::from("1 0-1 put x 0 v0 = 10\n");
     for round in 1..50 {
         let (at, before) = (round * 10, round + 9);
@@ -215,8 +215,8 @@ fn an_explanation_names_the_answer_that_made_it_impossible() {
 }
 
 #[test]
-fn a_search_that_is_given_up_is_a_failure() {
-    // Many writes at once, all upon the same state, in no order that the answers tell.
+fn a_search_that_exceeds_its_state_limit_is_a_failure() {
+    // Many concurrent writes that expect the same state, with no responses to order them.
     let mut text = String::new();
     for client in 0..12 {
         text += &format!("{client} 0-? put x{client} 0 a, y 0 b\n");
@@ -232,7 +232,7 @@ fn a_search_that_is_given_up_is_a_failure() {
 }
 
 #[test]
-fn long_histories_with_many_lost_answers_are_decided() {
+fn long_histories_with_many_lost_responses_are_checked_within_the_state_limit() {
     // Four clients on one record for a long time; every fifth answer is lost.
     let (mut history, mut revision, mut at) = (History::default(), 0, 0);
     for round in 0..5_000u64 {
@@ -263,8 +263,8 @@ fn long_histories_with_many_lost_answers_are_decided() {
 }
 
 #[test]
-fn writes_without_answers_that_are_alike_are_counted_not_tried_in_every_order() {
-    // Forty attempts to make x, none answered; again and again it is found there, deleted, and found there once more.
+fn equivalent_unanswered_writes_are_not_tried_in_every_order() {
+    // Forty unanswered attempts to create x. Then x is repeatedly found to exist, deleted, and found again.
     let mut text = String::new();
     for client in 0..40 {
         text += &format!("{client} {client}-? put x 0 v{client}\n");

@@ -9,23 +9,23 @@ use crate::sharding::catalog::column::ColumnKind;
 
 /// The digits that AVG adds to those of its argument, with the default `div_precision_increment`.
 const ADDED_DIGITS: usize = 4;
-/// MySQL divides in steps of nine digits, and cuts off the rest.
+/// MySQL computes quotients in units of nine digits, and truncates the rest.
 const KEPT_DIGITS: usize = 9;
-/// No DECIMAL has more digits behind the point.
+/// The largest scale of a DECIMAL.
 const SCALE_MAX: usize = 30;
-/// Makes a quotient so long that its rounding does not reach the kept digits.
+/// A factor that gives a quotient enough digits that its rounding cannot affect the kept ones.
 const MORE_DIGITS: &str = " * 1.00000000000000000000";
 
-/// What finally happens to a value that is computed from an average.
+/// How a value computed from an average is finally used.
 enum Use {
-    /// It is shown, sorted or stored, with the digits of its type.
+    /// The value is returned, sorted or stored, with only the digits of its type.
     Shown,
-    /// It is compared or rounded, with all its digits.
+    /// The value is compared or rounded, with all its internal digits.
     Consumed,
 }
 
 impl Pushdown<'_, '_> {
-    /// What stands for the AVG `call` at `place`, which is the call itself or an alias of it. None: no quotient is the same there.
+    /// The SUM / COUNT that replaces the AVG `call`, or its alias, at `place`. `None` if the result could differ.
     pub fn average(&self, call: NodeId, place: NodeId) -> Option<Vec<u8>> {
         let [argument] = self.arguments(call)[..] else {
             return None;
@@ -51,7 +51,7 @@ impl Pushdown<'_, '_> {
         if is_double || self.is_shown(place) {
             return Some(quotient(""));
         }
-        // With ROLLUP, MySQL may round an average before it computes with it.
+        // With ROLLUP, MySQL may round an average before using it in arithmetic.
         let has_rollup = self.clause(NodeKind::GroupBy { rollup: true }).is_some();
         if has_rollup || !self.statement.catalog.has_usual_precision() {
             return None;
@@ -63,7 +63,7 @@ impl Pushdown<'_, '_> {
                 .then(|| quotient(" * 1.000000000000"));
         };
         let (top, scale, usage) = self.follow(place, scale)?;
-        // MySQL 9 rounds the result of each operation, and 8.0 does not. They agree only on what is shown of a single one.
+        // MySQL 9 rounds each operation's result, and 8.0 does not. They agree only on a single one's displayed result.
         let tree = self.statement.tree;
         let around =
             std::iter::successors(Some(place), |it| self.parent(*it).filter(|_| *it != top));
@@ -82,7 +82,8 @@ impl Pushdown<'_, '_> {
         Some([b"TRUNCATE(", &quotient(MORE_DIGITS)[..], digits.as_bytes()].concat())
     }
 
-    /// In HAVING, or inside an expression of ORDER BY, the alias of an average has all its digits. `value` is what the alias stands for.
+    /// Rewrites an alias of an average in HAVING or an ORDER BY expression, where it has all its digits. `value` is its
+    /// expression.
     pub fn put_alias_of_average(&self, alias: NodeId, value: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let is_average = |it: NodeId| {
@@ -103,7 +104,7 @@ impl Pushdown<'_, '_> {
             self.replace(alias, self.average(value, alias)?);
             return Some(());
         }
-        // The digits are gone for MySQL too.
+        // If the value is rounded, MySQL drops the extra digits too.
         self.is_rounding(value).then_some(())
     }
 
@@ -113,7 +114,8 @@ impl Pushdown<'_, '_> {
         nodes.find(|it| tree.children(*it).any(|it| it == node))
     }
 
-    /// Whether only the digits of its type matter: it is a sort key, or a column of the result or of a materialized derived table.
+    /// Whether only the digits of the node's type matter: it is a sort key, or a column of the result or of a
+    /// materialized derived table.
     pub fn is_shown(&self, node: NodeId) -> bool {
         let tree = self.statement.tree;
         let mut at = node;
@@ -138,13 +140,13 @@ impl Pushdown<'_, '_> {
         true
     }
 
-    /// Whether it is an item of an outer block, whose HAVING or ORDER BY names it.
+    /// Whether `item` is a select item of an outer block whose HAVING or ORDER BY uses its alias.
     fn is_alias_used_outside(&self, item: NodeId) -> bool {
         let mut columns = self.statement.names.columns.iter();
         !self.list().contains(&item) && columns.any(|it| it.owner == Owner::Item(item))
     }
 
-    /// Follows a value through exact arithmetic. Returns the whole expression, the digits of its type, and its use.
+    /// Follows a value outwards through exact arithmetic. Returns the whole expression, its scale, and how it is used.
     fn follow(&self, node: NodeId, scale: usize) -> Option<(NodeId, usize, Use)> {
         use Operator::{
             Add, Equal, Greater, GreaterEqual, Less, LessEqual, Multiply, NotEqual, Subtract,
@@ -168,7 +170,7 @@ impl Pushdown<'_, '_> {
             | NodeKind::Between { .. } => scales.map(|_| (node, scale, Use::Consumed)),
             NodeKind::Call { .. } if self.is_rounding(parent) => Some((node, scale, Use::Consumed)),
             _ if is_own && self.is_shown(node) => Some((node, scale, Use::Shown)),
-            // A subquery of one row passes its value on with all digits.
+            // A scalar subquery passes its value on with all digits.
             NodeKind::SelectList | NodeKind::Aliased if is_own && self.is_single_value() => {
                 self.follow(self.parent(self.block.query)?, scale)
             }
@@ -185,7 +187,7 @@ impl Pushdown<'_, '_> {
             && self.list().len() == 1
     }
 
-    /// The digits behind the point of an exact number, which may be a count or a sum.
+    /// The scale of an exact numeric expression, which may be an aggregate such as COUNT or SUM.
     fn result_scale(&self, node: NodeId) -> Option<usize> {
         match self.statement.tree.kind(node) {
             NodeKind::Call {
@@ -200,7 +202,7 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// Whether it is ROUND to no more digits than any average shows.
+    /// Whether the node is a ROUND to no more digits than every average displays.
     fn is_rounding(&self, node: NodeId) -> bool {
         let (statement, tree) = (self.statement, self.statement.tree);
         let parts: Vec<NodeId> = tree.children(node).collect();
@@ -213,7 +215,7 @@ impl Pushdown<'_, '_> {
                 .all(|it| matches!(statement.text(*it), [b'0'..=b'4']))
     }
 
-    /// Whether a quotient with more digits than the average has gives the same result there.
+    /// Whether the expression around this average gives the same result for a quotient with more digits.
     pub fn ignores_last_digits(&self, node: NodeId) -> bool {
         use Operator::{Greater, GreaterEqual, Less, LessEqual};
         let tree = self.statement.tree;

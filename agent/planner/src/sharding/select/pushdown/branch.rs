@@ -19,7 +19,7 @@ impl Pushdown<'_, '_> {
             None => self.first_rows_of_shard(),
         }
         .unwrap_or_default();
-        // Outside of a derived table, FOR UPDATE would lock nothing.
+        // Lock in each shard's query: outside a derived table, FOR UPDATE would lock nothing.
         for lock in &self.shape.locks {
             tail.extend([b" ", self.statement.text(*lock)].concat());
         }
@@ -57,7 +57,7 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// A query of one expression over the shard's tables, which is good for nothing but its type.
+    /// A query of one expression over the shard's tables, used only to find the expression's type.
     pub fn select_of(&self, node: NodeId, shard: usize) -> Option<Vec<u8>> {
         let from = self.spliced(self.clause(NodeKind::From)?, &self.tables_in(shard));
         Some([b"SELECT ", &self.text(node)[..], b" FROM ", &from].concat())
@@ -68,7 +68,7 @@ impl Pushdown<'_, '_> {
         splices.within(sql, tree.span(node)).bytes
     }
 
-    /// Names the shard's own tables, and writes each common table expression as a derived table where it is used.
+    /// The edits that name the shard's own tables, and inline each common table expression as a derived table.
     fn tables_in(&self, shard: usize) -> Splices {
         let Statement { tree, names, .. } = self.statement;
         let mut splices = self.unqualified.clone();
@@ -153,7 +153,7 @@ impl Pushdown<'_, '_> {
         [b" WHERE (", &conditions.join(&b") AND ("[..])[..], b")"].concat()
     }
 
-    /// What follows WHERE: the client's own clauses for finished rows, or else GROUP BY for the partial aggregates.
+    /// The clauses after WHERE: the client's own if the shards send final rows, or GROUP BY for the partial aggregates.
     fn grouping(&self, splices: &Splices) -> Vec<u8> {
         if self.finished.is_some() {
             let clauses = self.grouping_clauses();
@@ -169,7 +169,7 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// Where the block has its GROUP BY, HAVING and WINDOW clauses, if it has any.
+    /// The span of the block's GROUP BY, HAVING and WINDOW clauses, if it has any.
     pub fn grouping_clauses(&self) -> Option<Span> {
         let tree = self.statement.tree;
         let first = tree.child(self.block.node, |it| {

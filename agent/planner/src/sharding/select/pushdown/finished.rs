@@ -26,7 +26,7 @@ pub struct Finished {
 }
 
 impl Finished {
-    /// ORDER BY and LIMIT by positions, which are the same in a shard and in a union of shards.
+    /// The ORDER BY and LIMIT clauses, using column positions, which are the same in a shard and in a union of shards.
     pub fn first_rows(&self, limit: u64) -> Vec<u8> {
         let keys = self.order.iter();
         let keys = keys.map(|(index, it)| ((index + 1).to_string().into_bytes(), *it));
@@ -41,7 +41,7 @@ enum Listed {
 }
 
 impl Pushdown<'_, '_> {
-    /// Replaces the select list and ORDER BY by the shards' columns. None: a shard cannot finish the rows.
+    /// Replaces the select list and ORDER BY by the shards' columns. `None` if shards cannot compute the final rows.
     pub fn finish_in_shards(&mut self) -> Option<()> {
         let (tree, sql) = (self.statement.tree, self.statement.sql);
         let is_condition = |it: &NodeId| matches!(tree.kind(*it), NodeKind::From | NodeKind::Where);
@@ -71,7 +71,7 @@ impl Pushdown<'_, '_> {
                 _ => {
                     let index = match listed.iter().position(|it| self.is_listed_as(it, key)) {
                         Some(index) => index,
-                        // A further column would make rows distinct that are not.
+                        // With DISTINCT, an extra sort column would keep rows that should be duplicates.
                         None if self.shape.is_distinct => return None,
                         None => {
                             finished.sort_columns.push(key);
@@ -95,7 +95,7 @@ impl Pushdown<'_, '_> {
             if tree.kind(item) != NodeKind::Star {
                 let value = self.value(item);
                 let index = self.add_expression(value)?;
-                // As a column, a literal would have another rank when collations meet.
+                // Leave literals in place: as a column, a literal would have a different collation coercibility.
                 if !matches!(tree.kind(value), NodeKind::Literal(_)) {
                     self.replace(value, name_of(index));
                 }
@@ -123,14 +123,14 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// None: a union would change how its values are shown or sorted.
+    /// Adds an expression to the shards' columns. `None` if a union would change how its values are shown or sorted.
     fn add_expression(&self, node: NodeId) -> Option<usize> {
         let is_enum = |it: &NodeId| {
             self.stored(*it)
                 .is_some_and(|it| it.kind == ColumnKind::Named)
         };
         let is_kept = match self.statement.tree.kind(node) {
-            // It shows each number with the digits of its own branch.
+            // CASE displays each number with the scale of its own branch, which a union would lose.
             NodeKind::Case => false,
             NodeKind::Call {
                 function: Function::Min | Function::Max,
@@ -157,7 +157,7 @@ impl Pushdown<'_, '_> {
         Some(partials.len() - 1)
     }
 
-    /// None: only a server knows it.
+    /// An expression's type, or `None` if only MySQL knows it.
     fn result_type(&self, node: NodeId) -> Option<Column> {
         let argument = || self.arguments(node).first().copied();
         match self.statement.tree.kind(node) {
@@ -171,7 +171,8 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// With `only_full_group_by`, an outer query that groups may rely on this derived table's GROUP BY to determine its other columns.
+    /// Whether an outer grouped query may rely, under `only_full_group_by`, on dependencies from this derived table's
+    /// GROUP BY.
     fn may_lose_dependencies(&self) -> bool {
         let (tree, blocks) = (self.statement.tree, &self.statement.names.blocks);
         let groups = |block: &&Block| tree.child(block.node, is_group_by).is_some();
@@ -192,8 +193,8 @@ impl Pushdown<'_, '_> {
         blocks.any(|it| it.node == self.block.node)
     }
 
-    /// Whether an outer query might compute with digits of an average or quotient that are not shown, and that a union drops. MySQL
-    /// drops them itself when it materializes a derived table.
+    /// Whether an outer query might compute with hidden digits of an average or quotient, which a union would drop.
+    /// MySQL drops them itself when it materializes a derived table.
     fn loses_digits(&self) -> bool {
         let tree = self.statement.tree;
         let is_materialized =

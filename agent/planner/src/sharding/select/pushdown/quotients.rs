@@ -7,7 +7,8 @@ use super::{Pushdown, count, is_group_by};
 use crate::sharding::catalog::column::ColumnKind;
 
 impl Pushdown<'_, '_> {
-    /// Whether it is such a call. With GROUP BY, MySQL usually rounds after each row, and so do the shards.
+    /// Whether the call is a SUM or AVG of quotients without GROUP BY. With it, MySQL usually rounds after each row, as
+    /// the shards do.
     pub fn adds_quotients(&self, call: NodeId, function: Function) -> bool {
         let tree = self.statement.tree;
         let divides = |it| tree.kind(it) == NodeKind::Operator(Operator::Divide);
@@ -16,7 +17,7 @@ impl Pushdown<'_, '_> {
             && tree.descendants(call).any(divides)
     }
 
-    /// What stands for the call. None: its further digits would matter, or its type is not known yet.
+    /// The SQL that replaces a SUM or AVG of quotients. `None` if its extra digits matter or its type is not yet known.
     pub fn sum_of_quotients(&self, call: NodeId, function: Function) -> Option<Vec<u8>> {
         let argument = self.text(*self.arguments(call).first()?);
         let column = self.ask_type(call)?;

@@ -15,20 +15,20 @@ use crate::sharding::route::whole_groups::own_nodes;
 const RANKS: [&[u8]; 3] = [b"ROW_NUMBER", b"RANK", b"DENSE_RANK"];
 
 pub struct TopRanks {
-    /// The call with its window.
+    /// The ranking function's call, with its OVER clause.
     over: NodeId,
-    /// No row with a higher number matters.
+    /// The highest rank that the outer query keeps.
     last: u64,
 }
 
 impl TopRanks {
-    /// The rank as a further item of a shard's select list.
+    /// The rank, as an extra item for a shard's select list.
     pub fn column(&self, pushdown: &Pushdown<'_, '_>) -> Vec<u8> {
         let name = name_of(pushdown.partials.borrow().len());
         [b", ", &pushdown.text(self.over)[..], b" AS ", &name].concat()
     }
 
-    /// The first rows of a query that has that item.
+    /// Wraps a shard's query, which has the rank column, so that it returns only the rows up to rank `last`.
     pub fn filter(&self, pushdown: &Pushdown<'_, '_>, select: &[u8]) -> Vec<u8> {
         let width = pushdown.partials.borrow().len();
         let list = (0..width).map(name_of).collect::<Vec<_>>().join(&b", "[..]);
@@ -38,7 +38,7 @@ impl TopRanks {
 }
 
 impl Pushdown<'_, '_> {
-    /// None: the block is no derived table whose only window function is a rank with an upper bound.
+    /// The rank limit, if the block is a derived table whose only window function is a rank bounded by the outer query.
     pub fn top_ranks(&self) -> Option<TopRanks> {
         let (statement, tree, names) = (self.statement, self.statement.tree, self.statement.names);
         let shape = &self.shape;

@@ -14,9 +14,9 @@ use crate::sharding::sql::select_item::value_of;
 pub enum Form {
     /// One row of the result for each joined row.
     Rows,
-    /// `SELECT DISTINCT` without any groups.
+    /// `SELECT DISTINCT` without GROUP BY or aggregates.
     Distinct,
-    /// It has GROUP BY or aggregates.
+    /// The block has GROUP BY or aggregates.
     Groups,
 }
 
@@ -25,18 +25,18 @@ pub struct Shape {
     pub is_distinct: bool,
     pub has_having: bool,
     pub has_windows: bool,
-    /// Its result can be computed from columns and partial aggregates that the shards send.
+    /// Whether the block's result can be computed from columns and partial aggregates that the shards send.
     pub can_be_split: bool,
     /// The ORDER BY that sorts the rows of this block alone.
     pub order: Option<NodeId>,
-    /// The offset plus the count of its LIMIT, if later rows of the block cannot matter.
+    /// The offset plus the count of the block's LIMIT, if later rows cannot affect the result.
     pub limit: Option<u64>,
-    /// FOR UPDATE and FOR SHARE.
+    /// The block's FOR UPDATE and FOR SHARE clauses.
     pub locks: Vec<NodeId>,
 }
 
 impl Shape {
-    /// None: it has something that no shard can do its part of.
+    /// Describes a block. `None` if it uses something that cannot be pushed down to the shards.
     pub fn of(statement: &Statement<'_>, block: &Block) -> Option<Self> {
         let tree = statement.tree;
         let NodeKind::Select {
@@ -95,12 +95,12 @@ pub fn can_run_in_a_shard(statement: &Statement<'_>, part: NodeId) -> bool {
 
 fn means_the_same_in_a_shard(statement: &Statement<'_>, node: NodeId) -> bool {
     match statement.tree.kind(node) {
-        // The shards' results have the names `p0`, `p1` and so on.
+        // An alias must not collide with `p0`, `p1` and so on, the names of the shards' result columns.
         NodeKind::Aliased => {
             let name = statement.tree.children(node).last().unwrap_or(node);
             !is_taken(&statement.tree.span(name).name_of(statement.sql))
         }
-        // A column may also be named after the text of its expression, which is another one in a shard.
+        // A column may also be named after the text of its expression, and that text differs in a shard's query.
         NodeKind::Column => !statement
             .column_name(node)
             .is_some_and(|it| is_taken(&it) || it.contains(&b'(')),
@@ -121,7 +121,7 @@ fn is_taken(name: &[u8]) -> bool {
     matches!(name, [b'p' | b'P', digits @ ..] if !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
 }
 
-/// Inside an expression of ORDER BY, a server takes a name for a table's column before it takes it for an alias.
+/// Whether an ORDER BY expression has an ambiguous alias. There MySQL prefers a table's column of the same name.
 fn has_unclear_alias(statement: &Statement<'_>, block: &Block, order: NodeId) -> bool {
     let Statement {
         tree,

@@ -16,8 +16,8 @@ use crate::sharding::select::transfer::{ALL_ROWS, arrived, select_list};
 use crate::sharding::select::union_types::derived_with_names;
 
 impl Pushdown<'_, '_> {
-    /// Puts the union behind FROM, and removes the clauses that the shards have applied. None: rows of other servers cannot be written
-    /// for this one.
+    /// Puts the union of the shards' results into FROM, and removes the clauses that the shards have applied. `None` if
+    /// rows from other servers cannot be transferred to this one.
     pub fn source(&self, set: usize) -> Option<Splices> {
         let tree = self.statement.tree;
         let from = self.clause(NodeKind::From)?;
@@ -60,7 +60,7 @@ impl Pushdown<'_, '_> {
             && parts.all(|it| is_repeatable_with_subqueries(tree, sql, it))
     }
 
-    /// Asks a shard for the types that are not known. None: one of them cannot travel, or the question is still open.
+    /// Asks a shard for the unknown column types. `None` if a column cannot be transferred, or there is no answer yet.
     fn learn_types(&self, shard: usize) -> Option<()> {
         let width = self.partials.borrow().len();
         let unknown = (0..width).filter(|it| self.partials.borrow()[*it].column.is_none());
@@ -70,7 +70,8 @@ impl Pushdown<'_, '_> {
         }
         let probe = TypeProbe::new(self.part(shard, self.select(shard)), width, &unknown);
         let mut types = self.statement.questions.types(probe).ok()?.iter();
-        // A computed string may yield to a column's collation, as a literal does. From another server it arrives as a column.
+        // A computed string may be coercible to a column's collation, like a literal. Fetched from another server, it
+        // no longer is.
         let mut yielding = Vec::new();
         for index in unknown {
             let found = types.next()?.as_ref()?;
@@ -121,7 +122,7 @@ impl Pushdown<'_, '_> {
             || tree.descendants(tree.root()).any(is_set)
     }
 
-    /// How many values of the shards an expression reads that may be strings.
+    /// How many possibly string-typed values from the shards an expression reads.
     fn strings_in(&self, node: NodeId) -> usize {
         let tree = self.statement.tree;
         match tree.kind(node) {
@@ -135,14 +136,14 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// Asks a shard for the type of one expression. None: it is unusual, or the question is still open.
+    /// Asks a shard for the type of one expression. `None` if the type is unsupported, or there is no answer yet.
     pub fn ask_type(&self, node: NodeId) -> Option<Column> {
         let shard = *self.unit.anchor.shards.first()?;
         let probe = TypeProbe::new(self.part(shard, self.select_of(node, shard)?), 1, &[0]);
         self.statement.questions.types(probe).ok()?.first()?.clone()
     }
 
-    /// The columns of the union. Those of unknown type are left as MySQL unites them.
+    /// The columns of the union. Those of unknown type keep whatever type MySQL's UNION gives them.
     fn columns(&self) -> Vec<Column> {
         let partials = self.partials.borrow();
         let columns = partials.iter().enumerate().map(|(index, it)| Column {
@@ -154,7 +155,7 @@ impl Pushdown<'_, '_> {
         columns.collect()
     }
 
-    /// A union as the derived table `shards`, with the types that its columns had.
+    /// Wraps a union as the derived table `shards`, restoring the original types of its columns.
     fn derived(&self, union: &Text, columns: &[&Column]) -> Text {
         let names = self.column_list(columns);
         let mut text = derived_with_names(self.statement, union, columns, &names);
@@ -162,7 +163,7 @@ impl Pushdown<'_, '_> {
         text
     }
 
-    /// Finished rows have the client's column names, which may repeat.
+    /// A column list for the derived table. Only final rows need one, because the client's column names may repeat.
     fn column_list(&self, columns: &[&Column]) -> String {
         let names: Vec<&str> = columns.iter().map(|it| it.name.as_str()).collect();
         match self.finished {
@@ -176,7 +177,7 @@ impl Pushdown<'_, '_> {
         Part::new(home.set, home.schema.clone(), sql)
     }
 
-    /// Asks another replica set for the results of its shards. Returns the number of the fetch.
+    /// Registers a fetch of another replica set's shard results, and returns the fetch's index.
     fn fetch(&self, shards: &[usize], columns: &[&Column]) -> usize {
         let union = self.branches(shards);
         let combined = match shards {
@@ -196,7 +197,7 @@ impl Pushdown<'_, '_> {
         ]
         .concat();
         let part = self.part(shards[0], sql);
-        // Errors name a column as the client knows it.
+        // Use the client's column names, so that error messages show them.
         let partials = self.partials.borrow();
         let named = partials.iter().zip(columns).map(|(partial, column)| {
             partial
@@ -210,7 +211,7 @@ impl Pushdown<'_, '_> {
             .fetch(Fetch::new(&self.unit.anchor.name, &named, part))
     }
 
-    /// The union with ORDER BY and LIMIT applied once more. None: there is no limit that could be.
+    /// The union of a replica set's shards with ORDER BY and LIMIT applied again. `None` if no limit applies.
     fn first_rows_of_set(&self, union: &[u8], columns: &[&Column]) -> Option<Vec<u8>> {
         let tail = match &self.finished {
             Some(finished) => finished.first_rows(self.shape.limit?),
@@ -230,7 +231,7 @@ impl Pushdown<'_, '_> {
         )
     }
 
-    /// The union with the partial aggregates of each group combined. None: that gains nothing, or might change a value.
+    /// The union with each group's partial aggregates combined. `None` if that gains nothing, or might change a value.
     fn groups_of_set(&self, union: &[u8], columns: &[&Column]) -> Option<Vec<u8>> {
         use ColumnKind::{Bit, Geometry, Json, Other, Vector};
         let partials = self.partials.borrow();
@@ -249,7 +250,7 @@ impl Pushdown<'_, '_> {
                 Some(combiner) if !partial.is_key => {
                     list.push([combiner.as_bytes(), b"(", &name, b") AS ", &name].concat());
                 }
-                // A column that depends on the keys splits no group.
+                // Group by this column too: it depends on the keys, so it splits no group.
                 _ => {
                     list.push(name.clone());
                     keys.push(name);

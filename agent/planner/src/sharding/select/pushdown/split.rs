@@ -15,9 +15,9 @@ use crate::sharding::route::whole_groups::{is_same, own_nodes};
 use crate::sharding::select::union_types::{Usage, usage};
 
 impl Pushdown<'_, '_> {
-    /// Replaces everything that reads the tables. None: the groups of a shard do not have it.
+    /// Rewrites the block to read the shards' columns and partial aggregates. `None` if those do not suffice.
     pub fn split(&mut self) -> Option<()> {
-        // The union of one table's shards sends its rows as well.
+        // If the shards would only send one table's rows, a plain union of shards does the same.
         let only_reads = self.unit.tables.len() == 1
             && self.shape.form == Form::Groups
             && self.groups_afterwards();
@@ -66,7 +66,7 @@ impl Pushdown<'_, '_> {
             self.put_children(clause)?;
         }
         if self.partials.borrow().is_empty() {
-            // `SELECT 1` needs rows, whatever is in them.
+            // A query such as `SELECT 1` reads no column, but still needs the rows, so send a constant.
             self.partial(list[0], b"1".to_vec(), Some(count()));
         }
         Some(())
@@ -85,11 +85,11 @@ impl Pushdown<'_, '_> {
             .try_for_each(|node| self.put(node))
     }
 
-    /// Replaces what an expression reads, where it stands in another one or in a clause.
+    /// Rewrites an operand or a clause's expression to read the shards' result columns.
     fn put(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let bare = tree.bare(node);
-        // The names and places of items stay.
+        // Aliases and positions of select items stay as they are, except the alias of an average.
         if let Some(Owner::Item(item)) = self.owner(bare) {
             return self.put_alias_of_average(bare, self.value(item));
         }
@@ -106,7 +106,7 @@ impl Pushdown<'_, '_> {
                 None
             }
             NodeKind::Subquery | NodeKind::Exists => self.subquery(bare),
-            // The answering server computes window functions, from what they read.
+            // The answering server computes window functions, so only their inputs are rewritten.
             NodeKind::Over => tree.children(bare).try_for_each(|it| self.put_children(it)),
             NodeKind::Call { function, distinct } if function != Function::Other => {
                 self.aggregate(bare, function, distinct)
@@ -115,7 +115,7 @@ impl Pushdown<'_, '_> {
         }
     }
 
-    /// What stands for an expression that is grouped by, or for a column. None: it is neither.
+    /// The shards' result column that replaces a GROUP BY expression or a column. `None` if the node is neither.
     fn value_of(&self, node: NodeId) -> Option<Vec<u8>> {
         let known = self
             .keys
@@ -146,7 +146,7 @@ impl Pushdown<'_, '_> {
         own.any(|it| matches!(tree.function(it), Some(GroupConcat | OtherAggregate)))
     }
 
-    /// A column of a single row, or one that is the same in all rows of a group. Whether it is, the shards' servers say.
+    /// The replacement for a column of an ungrouped row, or for one that the shards check to be constant in its group.
     fn single(&self, node: NodeId, text: Vec<u8>, source: &TableColumn) -> Option<Vec<u8>> {
         let tree = self.statement.tree;
         if self.shape.form == Form::Rows {
@@ -165,7 +165,7 @@ impl Pushdown<'_, '_> {
                 .insert(tree.span(group).end, [b", ", &name_of(number)[..]].concat());
             return Some(name_of(number));
         }
-        // ANY_VALUE makes a text of an ENUM.
+        // ANY_VALUE turns an ENUM into text.
         if column.kind == ColumnKind::Named && usage(self.statement, &column.name) != Usage::Listed
         {
             return None;
@@ -173,7 +173,7 @@ impl Pushdown<'_, '_> {
         Some([b"ANY_VALUE(", &name_of(number)[..], b")"].concat())
     }
 
-    /// All columns that a star stands for.
+    /// Expands a `*` to the shards' result columns.
     fn star(&self, star: NodeId) -> Option<()> {
         let mut items = Vec::new();
         for column in star_columns(self.statement, self.all, self.block, star)? {
@@ -203,7 +203,7 @@ impl Pushdown<'_, '_> {
             });
         }
         if needs_each_value(tree.kind(call)) && !self.counts_only_sharding_keys() {
-            // Each value makes a group of its own in the shards: here they are told apart.
+            // For a DISTINCT aggregate, the shards also group by its arguments, and the answering server deduplicates.
             for argument in arguments {
                 let with = name_of(self.key(argument));
                 self.replace(argument, with);
@@ -242,7 +242,7 @@ impl Pushdown<'_, '_> {
         has(NodeKind::Literal(Literal::Text)) && !has(NodeKind::Column)
     }
 
-    /// Has each shard compute `text`, and returns the call of `combiner` that makes one value of theirs.
+    /// Makes each shard compute `text`, and returns the call of `combiner` that aggregates their values.
     pub fn combined(
         &self,
         combiner: &'static str,
@@ -273,7 +273,7 @@ impl Pushdown<'_, '_> {
     }
 }
 
-/// Whether it is an aggregate in which DISTINCT makes a difference.
+/// Whether the node is a DISTINCT aggregate other than MIN or MAX, for which DISTINCT makes no difference.
 fn needs_each_value(kind: NodeKind) -> bool {
     matches!(kind, NodeKind::Call { function, distinct: true } if !matches!(function, Function::Min | Function::Max))
 }

@@ -7,7 +7,7 @@ use super::{Pushdown, count, is_group_by, is_list, name_of};
 use crate::sharding::catalog::column::{Column, ColumnKind};
 
 impl Pushdown<'_, '_> {
-    /// A subquery of the select list or of ORDER BY runs in the shards, if the type of its value is known.
+    /// Pushes a subquery of the select list or of ORDER BY down to the shards, if the type of its value is known.
     pub fn subquery(&self, node: NodeId) -> Option<()> {
         let tree = self.statement.tree;
         let column = match tree.kind(node) {
@@ -20,7 +20,8 @@ impl Pushdown<'_, '_> {
                 let [item] = items[..] else { return None };
                 let value = self.value(item);
                 let argument = || tree.children(value).last();
-                // Shards compute it for every row. Behind CASE or IF, a server might never meet the rows for which it has several.
+                // Shards evaluate the subquery for every row. Inside CASE or IF, MySQL might skip those for which it
+                // returns several rows.
                 let is_aggregate = matches!(tree.kind(value), NodeKind::Call { .. });
                 let has_one_row = is_aggregate && tree.child(select, is_group_by).is_none();
                 if !has_one_row && !self.list().iter().any(|it| self.value(*it) == node) {
@@ -37,7 +38,7 @@ impl Pushdown<'_, '_> {
                 }
             }
         };
-        // A subquery's value has lost what else a column's type says: the members of an ENUM, ZEROFILL, a TIMESTAMP's zone.
+        // A subquery's value loses parts of its column's type: ENUM members, ZEROFILL, and a TIMESTAMP's time zone.
         let keeps_type = match column.kind {
             ColumnKind::Integer { .. } | ColumnKind::Decimal => {
                 !column.definition.ends_with("zerofill") && column.definition != "tinyint(1)"
@@ -52,7 +53,7 @@ impl Pushdown<'_, '_> {
         Some(())
     }
 
-    /// A shard's list does not have the client's aliases.
+    /// Whether a subquery uses an alias of the outer select list. A shard's select list lacks the client's aliases.
     fn names_outer_alias(&self, subquery: NodeId) -> bool {
         let tree = self.statement.tree;
         let is_outside = |item| !tree.span(subquery).contains(tree.span(item));

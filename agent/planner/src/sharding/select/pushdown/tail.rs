@@ -16,17 +16,17 @@ use crate::sharding::route::derived::TableColumn;
 use crate::sharding::select::scan::order_index_hint;
 
 impl Pushdown<'_, '_> {
-    /// ORDER BY and LIMIT in a shard. None: it has to send all rows.
+    /// The ORDER BY and LIMIT for a shard's query. `None` if the shard must send all its rows.
     pub fn first_rows_of_shard(&self) -> Option<Vec<u8>> {
         self.first_rows(&self.unqualified)
     }
 
-    /// The same for the union of several shards, which has the columns that they send.
+    /// The ORDER BY and LIMIT for the union of several shards, in terms of the columns that they send.
     pub fn first_rows_of_union(&self) -> Option<Vec<u8>> {
         self.first_rows(&self.splices.borrow())
     }
 
-    /// See [`order_index_hint`]. None: there is a condition, for which another index may be better, or the client has given hints.
+    /// The hint from [`order_index_hint`]. `None` if a condition might use a better index, or the client gave hints.
     pub fn order_hint(&self) -> Option<Vec<u8>> {
         let Statement { tree, names, .. } = self.statement;
         let has_hints = |it| matches!(tree.kind(it), NodeKind::Hints | NodeKind::IndexHints);
@@ -61,7 +61,7 @@ impl Pushdown<'_, '_> {
         let limit = self.shape.limit.filter(|_| is_row_by_row)?;
         let keys = self.sorts().into_iter().map(|(node, is_descending)| {
             let key = self.sort_key(tree.bare(node))?;
-            // A shard would take a number for a position in its own list.
+            // A shard would read a constant number in ORDER BY as a position in its own select list.
             let is_number = matches!(tree.kind(key), NodeKind::Literal(_) | NodeKind::Prefix(_) if self.is_constant(key));
             (!is_number && self.is_plain(key)).then(|| (self.without_aliases(key, splices), is_descending))
         });
@@ -89,7 +89,8 @@ impl Pushdown<'_, '_> {
             .any(|it| matches!(tree.kind(it), NodeKind::Column | NodeKind::Call { .. }))
     }
 
-    /// Whether a shard computes the same value as the answering server. A subquery would need the names of the shard's tables.
+    /// Whether a shard computes the same value as the answering server. Subqueries are excluded: they need the shard's
+    /// table names.
     fn is_plain(&self, node: NodeId) -> bool {
         let (tree, sql) = (self.statement.tree, self.statement.sql);
         is_repeatable_with_subqueries(tree, sql, node)

@@ -13,7 +13,7 @@ use crate::sharding::route::derived::{TableColumn, select_of};
 use crate::sharding::route::whole_groups::{is_grouped, own_nodes};
 
 impl<'a> Pushdown<'_, 'a> {
-    /// The stored column that a node is, also through an alias or a derived table.
+    /// The stored column that a node refers to, directly or through an alias or a derived table.
     pub fn stored(&self, node: NodeId) -> Option<&'a Column> {
         let node = self.statement.tree.bare(node);
         let node = match self.owner(node)? {
@@ -43,12 +43,12 @@ impl<'a> Pushdown<'_, 'a> {
             || source().is_some_and(|it| self.is_materialized(&it))
     }
 
-    /// The type of a stored column, or of a number that is exact.
+    /// The type of a stored column, or of an exact numeric expression.
     pub fn column(&self, node: NodeId) -> Option<Column> {
         if let Some(column) = self.stored(node) {
             return Some(column.clone());
         }
-        // A larger literal is unsigned or a DECIMAL, and so is the result.
+        // A literal beyond the range of i64 is unsigned or a DECIMAL, and so is the result.
         let is_signed = |it: NodeId| match self.statement.tree.kind(it) {
             NodeKind::Literal(_) => std::str::from_utf8(self.statement.text(it))
                 .is_ok_and(|it| it.parse::<i64>().is_ok()),
@@ -80,7 +80,7 @@ impl<'a> Pushdown<'_, 'a> {
             .then(|| Column::of_type("", "double", "double"))
     }
 
-    /// The digits behind the point of an exact number. None: it is something else.
+    /// The scale of an exact numeric expression. `None` for any other expression.
     pub fn scale(&self, node: NodeId) -> Option<usize> {
         let tree = self.statement.tree;
         let mut parts = tree.children(node).map(|it| self.scale(it));
@@ -107,7 +107,7 @@ impl<'a> Pushdown<'_, 'a> {
     }
 }
 
-/// The information schema shows a `?` for some members of an ENUM, which then could not be restored.
+/// Whether an ENUM's members are known exactly. `information_schema` shows `?` for some characters, which loses them.
 pub fn has_known_members(column: &Column) -> bool {
     !column
         .definition

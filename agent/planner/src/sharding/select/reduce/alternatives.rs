@@ -1,5 +1,5 @@
-//! What an OR over several tables implies. `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only rows of `a` with
-//! 1 or 3.
+//! Derives conditions for single tables from an OR over several. `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs
+//! only the rows of `a` in which `x` is 1 or 3.
 
 use vt_sql::syntax::{
     NodeId, NodeKind, Operator, Tree,
@@ -10,7 +10,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::sql::clauses::column_of;
 use crate::sharding::table::RoutedTable;
 
-/// The conditions that AND connects in each alternative. Empty: it is no OR.
+/// Splits an OR into its alternatives, and each of those into its AND operands. Empty if it is not an OR.
 fn alternatives(tree: &Tree, condition: NodeId) -> Vec<Vec<NodeId>> {
     fn operands(tree: &Tree, node: NodeId, operator: Operator) -> Vec<NodeId> {
         let node = tree.bare(node);
@@ -29,7 +29,7 @@ fn alternatives(tree: &Tree, condition: NodeId) -> Vec<Vec<NodeId>> {
     all.map(|it| operands(tree, it, Operator::And)).collect()
 }
 
-/// The equalities of two columns that every alternative has, in both directions.
+/// The column equalities that occur in every alternative of an OR, each listed in both directions.
 pub fn common_equalities(
     statement: &Statement<'_>,
     block: &Block,

@@ -1,5 +1,4 @@
-//! Finds the pairs of columns along which keys may be passed: a row of the target matters only if the source has its
-//! value.
+//! Finds the column pairs that may pass on join keys: a target row is needed only if the source table has its value.
 
 use vt_sql::{
     syntax::{
@@ -28,7 +27,7 @@ pub struct End<'a> {
     /// An index into the statement's routed tables.
     pub table: usize,
     pub column: &'a Column,
-    /// It is a unique key by itself.
+    /// Whether the column alone is a unique key.
     pub is_unique: bool,
 }
 
@@ -36,7 +35,7 @@ pub struct End<'a> {
 pub struct Edge<'a> {
     pub source: End<'a>,
     pub target: End<'a>,
-    /// Each shard has all rows of the source that its rows of the target can match.
+    /// Whether the source rows that can match a target row are always in the same shard as that row.
     pub is_in_shard: bool,
 }
 
@@ -111,7 +110,7 @@ fn is_in_shard(all: &[RoutedTable<'_>], source: End<'_>, target: End<'_>) -> boo
         && (from.is_copied || key.is_some() && key == sharding_key_of(to, target.column))
 }
 
-/// Whether a literal finds exactly the rows that have the column's value.
+/// Whether the column can be a join key: a literal of its value must match exactly the rows with that value.
 pub fn is_key(column: &Column) -> bool {
     match column.kind {
         ColumnKind::Integer { .. } | ColumnKind::Decimal => true,
@@ -126,7 +125,7 @@ fn is_short(column: &Column) -> bool {
     !column.kind.is_string() || column.size(0).is_some_and(|it| it <= KEY_LENGTH_MAX)
 }
 
-/// Whether the target compares with a literal of the source's value as it does with the source itself.
+/// Whether comparing `target` with a literal of `source`'s value gives the same result as with the column.
 pub fn compare_alike(source: &Column, target: &Column) -> bool {
     is_key(source)
         && is_key(target)
@@ -134,7 +133,7 @@ pub fn compare_alike(source: &Column, target: &Column) -> bool {
         && source.collation == target.collation
 }
 
-/// The pairs of target and source that a condition of WHERE has through its subquery, besides those of [`links`].
+/// The (target, source) column pairs that the subquery of a WHERE condition adds to those of [`links`].
 fn of_subquery(
     statement: &Statement<'_>,
     block: &Block,
@@ -158,7 +157,7 @@ fn of_subquery(
     }
 }
 
-/// `EXISTS (.. WHERE inner.a = outer.a)` holds only for values that the inner table has, unless an aggregate makes a row of none.
+/// The column pairs of `EXISTS (.. WHERE inner.a = outer.a)`, unless an aggregate yields a row for empty input.
 fn correlations(
     statement: &Statement<'_>,
     outer: &Block,
@@ -185,7 +184,7 @@ fn correlations(
         .collect()
 }
 
-/// Follows a column of a derived table inwards, as far as a condition on it may go.
+/// Resolves a column of a derived table to the innermost column that a condition on it can be pushed to.
 fn innermost(statement: &Statement<'_>, column: ColumnName) -> ColumnName {
     let Statement {
         tree, names, sql, ..

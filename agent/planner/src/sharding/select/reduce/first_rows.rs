@@ -1,4 +1,4 @@
-//! Pages: where ORDER BY names one table and there is a LIMIT, only that table's first rows are joined.
+//! Optimizes pagination: if ORDER BY uses one table and there is a LIMIT, joins only that table's first rows.
 
 use std::collections::BTreeMap;
 
@@ -24,21 +24,21 @@ use crate::sharding::select::scan::order_index_hint;
 use crate::sharding::sql::select_item::keep_names;
 use crate::sharding::table::{RoutedTable, identity, keys};
 
-/// An attempt may fail, so a table with a selective condition is the better start.
+/// The minimum cost. An attempt may find too few rows, so a table with a selective condition should go first.
 const COST_MIN: u64 = 500;
 
 pub struct FirstRows<'a> {
     /// The table's primary key.
     pub key: Vec<&'a Column>,
-    /// With whether it descends.
+    /// The ORDER BY columns, each with a flag for DESC.
     order: Vec<(&'a Column, bool)>,
-    /// How many rows of the table are taken.
+    /// How many of the table's first rows are read.
     count: usize,
-    /// Rows of the table may be equal in that order.
+    /// Whether two rows of the table can be equal in all ORDER BY columns.
     has_ties: bool,
     /// Each row of the table gives at least one row of the result, so `count` rows are sure to fill the page.
     pub is_enough: bool,
-    /// The rows of a full page.
+    /// The number of rows in a full page.
     pub rows_expected: u64,
 }
 
@@ -109,8 +109,8 @@ impl<'a> FirstRows<'a> {
         }))
     }
 
-    /// The statement with the table's primary key at the end of ORDER BY. None: its order has no ties. With ties, each OFFSET would take
-    /// other first rows, and pages would overlap.
+    /// Appends the table's primary key to ORDER BY; `None` if the order has no ties. With ties, each OFFSET would pick
+    /// different first rows, and pages would overlap.
     pub fn without_ties(
         &self,
         statement: &Statement<'_>,
@@ -149,19 +149,19 @@ impl<'a> FirstRows<'a> {
         Some(splices.apply(statement.sql).bytes)
     }
 
-    /// What it costs, in the terms of [`super::sizes::Size::cost`].
+    /// The cost of reading the first rows, in the units of [`super::sizes::Size::cost`].
     pub fn cost(&self) -> u64 {
         (self.count as u64 * 4).max(COST_MIN)
     }
 
-    /// For the next attempt, after one that has `returned` too few rows. None: the whole table has to be joined.
+    /// Raises the row count for a retry after too few rows were `returned`. `None`: join the whole table.
     pub fn with_more(self, returned: u64, limits: KeyLimits) -> Option<Self> {
         let factor = (2 * self.rows_expected / returned.max(1)).clamp(4, 16) as usize;
         let count = (self.count * factor).min(limits.keys_max);
         (count > self.count && returned < self.rows_expected).then_some(FirstRows { count, ..self })
     }
 
-    /// Reads the first rows with these columns, and tells whether they are all that the table has. None: they cannot be read exactly.
+    /// Reads these columns of the first rows, and whether the table has no more. `None` if that cannot be done exactly.
     pub fn probe(
         &self,
         statement: &Statement<'a>,
@@ -181,7 +181,7 @@ impl<'a> FirstRows<'a> {
             quoted_name(&column.name) + if *descends { " DESC" } else { "" }
         });
         let order = format!(" ORDER BY {}", sorts.collect::<Vec<_>>().join(", "));
-        // Hashed rows are spread evenly, so a shard's share and three standard deviations nearly always do.
+        // Hashing spreads rows evenly, so a shard's share plus three standard deviations is nearly always enough.
         let share = self.count / table.shards.len().max(1);
         for per_shard in [(share + 3 * share.isqrt() + 3).min(self.count), self.count] {
             let limit = format!("{order} LIMIT {per_shard}");
@@ -234,7 +234,7 @@ fn first_of<'r>(
     Some((sorted, is_whole))
 }
 
-/// None: the block is sorted by something else than columns of this table.
+/// The ORDER BY columns, with a flag for DESC. `None` if the block sorts by anything but this table's columns.
 fn order_of<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
@@ -273,7 +273,7 @@ fn keeps_all_rows(statement: &Statement<'_>, table: &RoutedTable<'_>, block: &Bl
             .all(|it| it.place != ConditionPlace::Where || is_own(it.node))
 }
 
-/// Whether each row of the block is made of one row of the table, whatever its other rows are.
+/// Whether each result row of the block comes from one row of the table, and depends on no other of its rows.
 fn is_made_row_by_row<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_first_only_if_no_shard_may_have_earlier_ones() {
+    fn first_of_returns_none_if_a_shard_may_have_unread_earlier_rows() {
         let column = Column::of_type("id", "int", "int");
         let (_, order) = merge_sort::sort_key([(&column, String::new(), false)]).unwrap();
         let first = |rows: &[(u8, u8)], per_shard, count| {

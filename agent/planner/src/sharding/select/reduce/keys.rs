@@ -21,7 +21,7 @@ use crate::sharding::sql::literal::{Key, stored_literal};
 use crate::sharding::table::identity::alias;
 use crate::sharding::table::{RoutedTable, keys};
 
-/// The most SQL that one edge adds to a statement, over all shards.
+/// The maximum bytes of SQL that the keys of one edge may add to a statement, summed over all shards.
 pub const SQL_BYTES_MAX: usize = 4 << 20;
 
 /// A row of a probe: see [`Probe`].
@@ -39,7 +39,7 @@ pub fn shard_of(row: &Row) -> usize {
         .fold(0, |all, digit| all * 10 + usize::from(digit & 15))
 }
 
-/// The probe that reads the columns in each shard. `head` stands behind SELECT, and `limit` ends each shard's query.
+/// Builds the probe that reads `columns` in each shard. `head` follows SELECT; `limit` ends each shard's query.
 pub fn question<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'a>,
@@ -63,13 +63,13 @@ pub fn question<'a>(
     let end = rows_max.map_or(ALL_ROWS.to_vec(), |it| format!(" LIMIT {it}").into_bytes());
     let parts = sets.into_iter().map(|(set, shards)| {
         let branches = shards.iter().map(|shard| {
-            // The aliases keep the names of ORDER BY for the table's columns.
+            // The aliases ensure that names in ORDER BY still refer to the table's columns.
             let list =
                 format!("_binary'{shard}' AS `vt shard`, {sort_key} AS `vt order`, {values}");
             scan.select(&[head, list.as_bytes()].concat(), *shard, limit, false)
         });
         let mut sql = branches.collect::<Vec<_>>().join(&b" UNION ALL "[..]);
-        // A single query has its own LIMIT, and MySQL 8.0.26 takes no second one.
+        // A single query already has a LIMIT, and MySQL 8.0.26 rejects a second one.
         if shards.len() > 1 {
             sql.extend(&end);
         }
@@ -82,7 +82,7 @@ pub fn question<'a>(
     Probe::new(&table.name, columns, parts.collect())
 }
 
-/// None: there are more than `rows_max`. With `expects_many`, each shard sends equal rows once.
+/// Reads the columns; `None` if there are over `rows_max` rows. With `expects_many`, the shards use DISTINCT.
 pub fn probe<'a>(
     statement: &Statement<'a>,
     table: &RoutedTable<'a>,
@@ -135,7 +135,7 @@ pub fn column_name(statement: &Statement<'_>, table: &RoutedTable<'_>, column: &
 fn in_list<'v>(name: &[u8], values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u8> {
     let values: Vec<&[u8]> = values.into_iter().collect();
     let list = values.join(&b","[..]);
-    // One value makes an equality. MySQL 8.0.26 compares it with the client's literal for the same column, and fails on their collations.
+    // Repeat a single value: MySQL 8.0.26 would compare that equality with the client's, and fail on collations.
     match values.len() == 1 && list.windows(8).any(|it| it == b"_utf8mb4") {
         true => [name, b" IN (", &list, b",", &list, b")"].concat(),
         false => [name, b" IN (", &list, b")"].concat(),
@@ -156,8 +156,8 @@ impl<'a> ProbedRows<'a> {
         shards
     }
 
-    /// Leaves the probed table only the keys that were found. Without a snapshot, a row that has appeared since would otherwise seem
-    /// to lack its partners. With the table's `primary` key among the columns, it is left exactly the rows that were found.
+    /// Restricts the probed table to the keys that were found. Otherwise, without a snapshot, a row inserted since
+    /// would seem to have no join partners. If `primary` is among the columns, exactly the found rows remain.
     pub fn restrict(
         &self,
         statement: &Statement<'_>,
@@ -169,7 +169,7 @@ impl<'a> ProbedRows<'a> {
         }
         let shards = self.by_shard();
         table.shards.retain(|it| shards.contains_key(it));
-        // With a snapshot, the real table of a single shard is as good, and keeps what a derived table loses.
+        // With a snapshot, a single shard's real table gives the same rows, and keeps what a derived table would lose.
         table.reduction.is_required |= shards.is_empty()
             || !statement.catalog.has_snapshot()
             || Scan::of(statement, table).locks();
@@ -179,7 +179,7 @@ impl<'a> ProbedRows<'a> {
         for (shard, rows) in &shards {
             let others = self.columns.iter().filter(|it| !primary.contains(it));
             for column in others {
-                // In this form it keeps NULL, and no server looks for an index to evaluate it.
+                // IS NOT FALSE keeps rows with NULL, and stops MySQL from using an index for this condition.
                 let list = self.list(statement, table, &[column], rows);
                 table
                     .reduction
@@ -193,7 +193,7 @@ impl<'a> ProbedRows<'a> {
         }
     }
 
-    /// `(a, b) IN (..)` with the values of these rows.
+    /// Builds `(a, b) IN (..)` from the values of these rows.
     fn list(
         &self,
         statement: &Statement<'_>,
@@ -227,7 +227,7 @@ impl<'a> ProbedRows<'a> {
         }
     }
 
-    /// Adds the keys of an edge to its target. Returns their number, or None if they are too many or were not read.
+    /// Adds an edge's keys as a condition to its target. Returns their number; `None` if too many or not read.
     pub fn send(
         &self,
         statement: &Statement<'_>,
@@ -268,7 +268,7 @@ impl<'a> ProbedRows<'a> {
         }
         if !target.is_copied {
             target.shards.retain(|it| by_shard.contains_key(it));
-            // Otherwise any real shard would stand in, and might be read whole.
+            // With no shard left, the planner would otherwise use any real shard, and might scan all of it.
             target.reduction.is_required |= target.shards.is_empty();
         }
         for (shard, values) in by_shard {
@@ -279,8 +279,8 @@ impl<'a> ProbedRows<'a> {
     }
 }
 
-/// A condition for integers that lie close together, as the ids of recent rows do. All shards together then read one range of the index,
-/// instead of looking up every key in every shard.
+/// A range condition for integer keys that are close together, such as the ids of recent rows. The shards then read one
+/// index range, instead of looking up every key in every shard.
 fn dense_range(
     name: &[u8],
     column: &Column,
@@ -313,7 +313,7 @@ fn dense_range(
 }
 
 fn key_of(statement: &Statement<'_>, column: &Column, literal: &[u8]) -> Key<'static> {
-    // Parsing thousands of integers as statements would take too long.
+    // A fast path: running the SQL parser on each of thousands of integers would be too slow.
     match std::str::from_utf8(literal).map(str::parse) {
         Ok(Ok(number)) => Key::Integer(number),
         _ => stored_literal(literal, statement.options, column.kind),
@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_text_makes_no_equality() {
+    fn in_list_repeats_a_single_string_so_that_it_is_not_an_equality() {
         let list = |value: &[u8]| in_list(b"a", [value]);
         assert_eq!(list(b"1"), b"a IN (1)");
         assert_eq!(

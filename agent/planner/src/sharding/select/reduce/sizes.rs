@@ -12,34 +12,34 @@ use crate::sharding::refusal::Refusal;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, facts, keys};
 
-/// The guess for the rows that have one value of a column that is not unique.
+/// The assumed number of rows per value of a non-unique column.
 const ROWS_PER_KEY: u64 = 4;
-/// The guess for a view, high enough that join keys pass to it and not from it.
+/// The assumed row count of a view: high enough that join keys are passed to it and not from it.
 const ROWS_OF_VIEW: u64 = 1_000_000;
-/// The guess for how many times a subquery reduces the rows.
+/// The assumed factor by which a subquery condition reduces the row count.
 const SUBQUERY_SELECTIVITY: u64 = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
     pub examined: u64,
-    /// Those of them that pass the table's conditions.
+    /// How many of the examined rows satisfy the table's conditions.
     pub matching: u64,
     pub source: Source,
-    /// The rows of the whole table.
+    /// The row count of the whole table.
     pub total: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// The table cannot have more.
+    /// An upper bound that follows from a unique key.
     UniqueKey,
     Server,
-    /// It may be far too low.
+    /// A guess, which may be far too low.
     Guess,
 }
 
 impl Size {
-    /// Of a probe. A row that is passed on costs several times more than one that is only examined.
+    /// The cost of probing the table. A returned row costs several times more than one that is only examined.
     pub fn cost(self) -> u64 {
         self.matching.saturating_add(self.examined / 8)
     }
@@ -123,7 +123,7 @@ pub fn after_join(
     let Some(before) = target else {
         return Some(Size::of(rows, kind));
     };
-    // The table's conditions are taken to be independent of each other.
+    // Assumes that the table's conditions are independent of each other.
     let matching =
         rows.saturating_mul(before.matching) / total.unwrap_or(before.examined).max(rows).max(1);
     Some(Size {
@@ -138,7 +138,7 @@ pub fn after_join(
     })
 }
 
-/// Fills in the sizes that are not known, with one EXPLAIN. All shards are taken to be like the first.
+/// Fills in the unknown sizes with one EXPLAIN. Assumes that all shards are like the first.
 pub fn estimate<'a>(
     statement: &Statement<'a>,
     all: &[RoutedTable<'a>],
@@ -147,7 +147,7 @@ pub fn estimate<'a>(
 ) -> Result<(), Refusal> {
     let mut by_set: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
     for (index, table) in all.iter().enumerate() {
-        // A view that is left here hides its table from the user, so no server would explain it.
+        // A view is left unexpanded only if the user may not read its table, so MySQL would refuse the EXPLAIN.
         if table.is_view(statement) {
             sizes[index].get_or_insert(Size::of(ROWS_OF_VIEW, Source::Guess));
         }

@@ -15,7 +15,7 @@ use crate::sharding::context::Statement;
 use crate::sharding::select::scan::Scan;
 use crate::sharding::table::{RoutedTable, path, unqualify};
 
-/// Moves such conditions of WHERE to the shards of their table. Returns the tables inside them, which nobody else has to read.
+/// Pushes WHERE conditions with shard-local subqueries to the shards. Returns their tables, which need no other read.
 pub fn absorb(
     statement: &Statement<'_>,
     all: &mut [RoutedTable<'_>],
@@ -69,7 +69,7 @@ pub fn absorb(
     absorbed
 }
 
-/// The one table outside a condition that it reads, and the tables of its subqueries.
+/// The single outer table that a condition reads, and the tables of its subqueries.
 fn tables_of(
     statement: &Statement<'_>,
     all: &[RoutedTable<'_>],
@@ -116,7 +116,7 @@ fn tables_of(
     Some((index(outer?)?, inner))
 }
 
-/// Whether the only inner rows that matter to a row of the outer table lie in that row's shard.
+/// Whether all inner rows that can match a row of the outer table are in that row's shard.
 fn is_tied(all: &[RoutedTable<'_>], edges: &[Edge<'_>], outer: usize, inner: &[usize]) -> bool {
     let mut tied = vec![outer];
     while let Some(edge) = edges.iter().find(|it| {
@@ -135,7 +135,7 @@ fn is_tied(all: &[RoutedTable<'_>], edges: &[Edge<'_>], outer: usize, inner: &[u
     })
 }
 
-/// For each shard of the target: `(a, b) IN (SELECT a, b FROM source WHERE ..)`.
+/// Builds `(a, b) IN (SELECT a, b FROM source WHERE ..)` for each shard of the target.
 pub fn semi_join<'a>(
     statement: &Statement<'a>,
     source: &RoutedTable<'a>,

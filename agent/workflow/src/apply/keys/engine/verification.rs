@@ -1,4 +1,4 @@
-//! The engine's steps between a switch and the verdict on it.
+//! The engine's steps that verify a switch, from the switch until the result is stored.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl<K: CopyKind> Engine<'_, K> {
         )
     }
 
-    /// Reads the verdict at the start of a session. Fails with the differences that it has.
+    /// Reads the stored verification result at the start of a session. Fails if it lists differences.
     pub(super) async fn verification_duty(
         &mut self,
         session: &mut Session,
@@ -55,7 +55,7 @@ impl<K: CopyKind> Engine<'_, K> {
         }
     }
 
-    /// Ends the snapshot, with or without a verdict.
+    /// Verifies the switch in its snapshot, and closes the snapshot whether or not a result was reached.
     pub(super) async fn verify(
         &mut self,
         mut session: Session,
@@ -90,7 +90,7 @@ impl<K: CopyKind> Engine<'_, K> {
             .await
     }
 
-    /// False: an order has called the verification off.
+    /// Compares the tables in the snapshot. Returns false if a new order has cancelled the verification.
     async fn read_snapshot(
         &mut self,
         session: &mut Session,
@@ -103,13 +103,13 @@ impl<K: CopyKind> Engine<'_, K> {
             flow.keeps_extra = verifier.is_return;
         }
         session.run("COMMIT").await?;
-        // The direction has changed with the switch, so these are the flows that led to it.
+        // The switch has reversed the direction, so `opposite` has the flows that were copied before it.
         while let Some(flow) = plan.opposite.get(verifier.cursor.flow) {
             let job = self.job()?;
             if self.duty(&job) != Duty::ReadSnapshot {
                 return Ok(false);
             }
-            // Another replica set that has still to switch must not wait for this one.
+            // Reports no lag until the switch is recorded, so that replica sets that have yet to switch do not wait.
             let is_recorded = self.process.report.switched == Some(job.workflow.switched);
             let lag = if is_recorded {
                 verifier.began.elapsed()

@@ -3,15 +3,15 @@
 use super::*;
 use crate::consensus::member::stall::{PROBE_TICKS, STALL_TICKS};
 
-/// Rounds in which an idle disk that hangs is found out.
+/// The rounds needed to detect that an idle disk hangs.
 const NOTICED_ROUNDS: usize = (PROBE_TICKS + STALL_TICKS) as usize;
-/// Rounds that a hand-over takes where it is heard: a question, votes, an entry.
+/// The rounds of a successful leadership transfer: the request, the votes, and the first entry.
 const HAND_OVER_ROUNDS: usize = 3;
-/// More than a hand-over that nobody follows and an election take.
+/// More rounds than a failed leadership transfer and an election take together.
 const ELECTION_ROUNDS: usize = 50;
 
 impl World {
-    /// Lets rounds pass until another member than these leads; says which, and after how many.
+    /// Runs rounds until a member outside `than` is the leader. Returns its id and the number of rounds.
     fn another_leader(&mut self, than: &[u64]) -> (u64, usize) {
         for rounds in 1..=500 {
             self.round();
@@ -36,7 +36,7 @@ impl World {
 }
 
 #[test]
-fn a_full_disk_gives_leadership_away_and_takes_no_writes() {
+fn a_leader_with_a_full_disk_refuses_writes_and_transfers_leadership() {
     let mut world = World::new(3);
     let old = world.leader();
     world.take(old, Input::DiskFull(true));
@@ -51,7 +51,7 @@ fn a_full_disk_gives_leadership_away_and_takes_no_writes() {
 }
 
 #[test]
-fn whoever_leads_with_a_full_disk_goes_on_giving_leadership_away_until_one_has_space() {
+fn leaders_with_full_disks_keep_transferring_leadership_until_one_has_space() {
     let mut world = World::new(3);
     let with_space = world.leader();
     let full: Vec<_> = (1..=3).filter(|id| *id != with_space).collect();
@@ -71,7 +71,7 @@ fn whoever_leads_with_a_full_disk_goes_on_giving_leadership_away_until_one_has_s
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_while_nothing_is_written_hands_over() {
+fn an_idle_leader_whose_disk_hangs_transfers_leadership() {
     let mut world = World::new(3);
     let old = world.leader();
     world.rounds(5);
@@ -84,7 +84,7 @@ fn a_leader_whose_disk_hangs_while_nothing_is_written_hands_over() {
     world.demand_write(new, "without");
     world.rounds(500);
     assert!(world.member(new).leads(), "nobody disturbs it");
-    // The disk is back: a follower like any other, which may lead again.
+    // The disk works again, so the old leader is a normal follower and may be elected again.
     world.hung.clear();
     world.demand_write(new, "with");
     world.rounds(5);
@@ -98,11 +98,11 @@ fn a_leader_whose_disk_hangs_while_nothing_is_written_hands_over() {
 }
 
 #[test]
-fn a_leader_whose_successor_hangs_as_well_steps_down() {
+fn a_leader_with_a_hung_disk_steps_down_if_the_disk_of_its_successor_hangs_too() {
     let mut world = World::new(5);
     let old = world.leader();
     world.rounds(5);
-    // The one that it takes where all are equal.
+    // The successor that the leader chooses when all voters are equally up to date.
     let next = (1..=5).rfind(|id| *id != old).unwrap();
     let hung = [old, next];
     world.hung.extend(hung);
@@ -139,7 +139,7 @@ fn a_member_whose_disk_hangs_is_not_elected() {
 }
 
 #[test]
-fn while_all_disks_hang_nobody_leads_and_then_one_does() {
+fn there_is_no_leader_while_all_disks_hang_and_one_is_elected_when_they_recover() {
     let mut world = World::new(3);
     let leader = world.leader();
     world.rounds(5);
@@ -154,7 +154,7 @@ fn while_all_disks_hang_nobody_leads_and_then_one_does() {
 }
 
 #[test]
-fn one_that_is_alone_leads_on_whatever_its_disk_does() {
+fn the_only_member_stays_leader_while_its_disk_hangs() {
     let mut world = World::new(1);
     world.leader();
     world.hung.insert(1);
@@ -166,13 +166,13 @@ fn one_that_is_alone_leads_on_whatever_its_disk_does() {
 }
 
 #[test]
-fn what_is_said_to_a_member_whose_disk_hangs_does_not_pile_up() {
+fn messages_to_a_member_whose_disk_hangs_do_not_pile_up() {
     let mut world = World::new(3);
     let leader = world.leader();
     world.rounds(5);
     let hung = (1..=3).find(|id| *id != leader).unwrap();
     world.hung.insert(hung);
-    // Each turn leaves a batch.
+    // Each round adds a batch to the disk queue.
     world.rounds(40 * advance::WRITES_MAX);
     let waits = world.member(hung).in_flight.len();
     assert_eq!(waits, advance::WRITES_MAX);

@@ -42,9 +42,9 @@ fn a_write_after_its_deadline_is_not_proposed() {
     assert_eq!(crate::log::apply::remembered(state, "late"), None);
 }
 
-/// The caller was told; neither another leader nor a restart, from the log or from a snapshot, takes that back.
+/// Once a refusal has reached the caller, neither a new leader nor a restart from the log or a snapshot changes it.
 #[test]
-fn a_refusal_that_was_told_stands_for_every_leader_and_after_restarts() {
+fn a_returned_refusal_stays_final_across_leader_changes_and_restarts() {
     let mut world = World::new(3);
     let leader = world.leader();
     let state = world.hosts[&leader].member.as_ref().unwrap().core().state();
@@ -65,7 +65,7 @@ fn a_refusal_that_was_told_stands_for_every_leader_and_after_restarts() {
     world.cut.clear();
     world.limits.snapshot_every_entries = 20;
     world.limits.tail_entries = 5;
-    // The second time there is more in the log than is kept of it.
+    // The second pass writes enough entries for the log to be compacted.
     for entries in [0, 50] {
         let leader = world.leader();
         for number in 0..entries {

@@ -28,7 +28,7 @@ use crate::{
     writer::{self, Writers},
 };
 
-/// Each command has a shorter timeout of its own, with a better message.
+/// A last-resort timeout. Each command has a shorter one of its own, with a better message.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(900);
 const WRITERS_PER_ROUTER: usize = 4;
 /// A workflow yields to applications and waits for replicas. With more writers, six servers on a small machine never catch up.
@@ -42,7 +42,7 @@ pub struct DemoCluster {
     routers: Vec<Login>,
 }
 
-/// What a crash of the primary cost the clients.
+/// The effect of a primary's crash on the clients.
 #[derive(Debug, Serialize)]
 pub struct Failover {
     killed: String,
@@ -61,7 +61,7 @@ impl Failover {
     }
 }
 
-/// What a workflow cost the clients.
+/// The effect of a workflow on the clients.
 #[derive(Debug, Default, Serialize)]
 pub struct Sharding {
     longest_pause_ms: u128,
@@ -155,7 +155,7 @@ impl DemoCluster {
         Ok(listed.into_iter().find(|it| it["name"] == name))
     }
 
-    /// Leaves a keyspace alone that an earlier run has sharded.
+    /// Shards the keyspace, unless an earlier run has done so.
     pub async fn shard(&self, keyspace: &str, vschema: &str) -> anyhow::Result<Sharding> {
         let listed = self.keyspace(keyspace).await?;
         if listed.is_some_and(|it| it["shards"][1].is_object()) {
@@ -190,7 +190,7 @@ impl DemoCluster {
             .await
     }
 
-    /// Runs a command that starts and switches a workflow, and completes that.
+    /// Runs a command that starts and switches a workflow, then completes the workflow, while clients keep writing.
     async fn under_writers(&self, keyspace: &str, command: &[&str]) -> anyhow::Result<Sharding> {
         let writers =
             Writers::start(&self.routers, keyspace, WRITERS_PER_ROUTER_IN_WORKFLOWS).await?;
@@ -198,7 +198,7 @@ impl DemoCluster {
             writers.go_on(WRITES, UP_TIMEOUT).await,
             "the cluster accepts no writes"
         );
-        // At full speed they take all CPU time of a small machine, and the copy yields to them.
+        // At full speed the writers use all CPU time of a small machine, and the copy is throttled for them.
         writers.slow_down();
         writers.forget_gaps();
         self.vtctl(command).await?;
@@ -245,7 +245,7 @@ impl DemoCluster {
         })
     }
 
-    /// Waits for a later epoch in which both replicas acknowledge. Returns its primary and its number.
+    /// Waits for a later epoch in which both replicas acknowledge. Returns the primary and the epoch.
     async fn healthy_after(&mut self, epoch: u64) -> anyhow::Result<(String, u64)> {
         let deadline = Instant::now() + UP_TIMEOUT;
         while Instant::now() < deadline {
@@ -290,13 +290,13 @@ async fn vtctl(dir: &Path, words: &[&OsStr]) -> anyhow::Result<String> {
         .arg("--dir")
         .arg(dir)
         .args(words)
-        // These would lead to another cluster.
+        // These variables would point the command at another cluster.
         .env_remove("VT_COORDINATORS")
         .env_remove("VT_TLS_DIR")
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    // Further words may be secret.
+    // Only the first two arguments are shown, because the others may be secret.
     let name = words[..2].join(OsStr::new(" "));
     let failed = format!("`vtctl {}` failed", name.display());
     let output = timeout(COMMAND_TIMEOUT, running)

@@ -34,7 +34,7 @@ pub fn sharded_shop() -> anyhow::Result<String> {
 }
 
 impl Example {
-    /// Leaves a keyspace of an earlier run as it is.
+    /// Creates and loads the example keyspace, unless it exists from an earlier run.
     pub async fn load(&self, demo: &DemoCluster) -> anyhow::Result<()> {
         let keyspace = self.keyspace;
         if demo.keyspace(keyspace).await?.is_some() {

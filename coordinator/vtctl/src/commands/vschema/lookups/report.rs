@@ -8,7 +8,7 @@ use crate::{
     output::table,
 };
 
-/// Of each problem in each lookup.
+/// The most examples that are shown for each kind of problem in each lookup.
 const EXAMPLES_MAX: u64 = 10;
 
 #[derive(Debug, Default, Serialize)]
@@ -121,7 +121,8 @@ pub fn text(reports: &[Report]) -> String {
     }
 }
 
-/// Orphans hide no row, and a consistent lookup has some in normal use.
+/// Fails if the reports have problems. Orphaned entries do not count: they hide no row, and are normal in a consistent
+/// lookup.
 pub fn verdict(reports: &[Report], repairs: bool) -> Result<(), Failure> {
     let has = |count: fn(&Report) -> u64| reports.iter().any(|it| count(it) > 0);
     let (message, next) = if !repairs && has(|it| it.missing + it.wrong) {

@@ -11,15 +11,16 @@ use crate::{
     progress::Progress,
 };
 
-/// No gap locks, no hour that repeats, and no stored value that is refused or cut.
+/// Session settings that avoid gap locks, daylight saving ambiguity, and stored values being refused or truncated.
 const SESSION: [&str; 2] = [
     "SET SESSION transaction_isolation = 'READ-COMMITTED', innodb_lock_wait_timeout = 1, time_zone = '+00:00', \
      sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'",
     "SET vitrail_no_scatter = 0",
 ];
-/// A writer was faster (1062), has the lock (1205, 1213, 3572), or the primary has changed (9001, 9002).
+/// The errors to retry: a duplicate from a concurrent writer (1062), a lock conflict (1205, 1213, 3572), or a change of
+/// primary (9001, 9002).
 const PASSING_ERRORS: [u16; 6] = [1062, 1205, 1213, 3572, 9001, 9002];
-/// For all the locked rows of one page.
+/// The total time for retrying the locked rows of one page.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -115,7 +116,7 @@ impl Scan<'_> {
         ))
     }
 
-    /// A batch that meets a lock is halved, so that one busy row holds up no others.
+    /// Checks suspect rows in batches. A batch that hits a lock is halved, so that one busy row delays no others.
     async fn settle(
         &mut self,
         side: Side,
@@ -154,7 +155,7 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// In one transaction. Writers lock the two tables in either order, so waiting for a lock could cause deadlocks.
+    /// Checks a batch in one transaction, with NOWAIT to avoid deadlocks: writers lock the two tables in either order.
     async fn decide(
         &mut self,
         side: Side,
@@ -162,13 +163,14 @@ impl Scan<'_> {
         suspects: &[CheckedRow],
     ) -> anyhow::Result<Vec<Fault>> {
         self.reader.rows("BEGIN").await?;
-        // FOR SHARE may lock only an index, and miss a writer that has locked the row and is done with its entry.
+        // A repair needs FOR UPDATE. FOR SHARE may lock only an index, and miss a writer that has locked the row and
+        // already changed its lookup entry.
         let lock = if self.repairs {
             " FOR UPDATE NOWAIT"
         } else {
             " FOR SHARE NOWAIT"
         };
-        // The entries come first: while one is locked, no row can get its value.
+        // The lookup entries are locked first: while an entry is locked, no row can get its value.
         let query = self.check.entries_of(suspects)? + lock;
         let entries = self.read(Side::Lookup, query.clone()).await?;
         let mut owners = Vec::new();
@@ -194,7 +196,8 @@ impl Scan<'_> {
         Ok(faults)
     }
 
-    /// After a resharding, the ids that this check computes would be wrong. No workflow can switch while the tables are locked.
+    /// Fails if the shards or the vschema have changed, which would make the computed keyspace ids wrong. No workflow
+    /// can switch while the tables are locked.
     async fn check_layout(&mut self) -> anyhow::Result<()> {
         let keyspace = &self.layout.keyspace;
         if Layout::read(self.client, self.reader, keyspace).await? == *self.layout {
