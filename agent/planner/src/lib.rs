@@ -4,13 +4,17 @@
 //! The crate is pure: no I/O, clock, randomness or caches.
 //!
 //! - [`sharding`] plans a statement over shards, or refuses it.
-//! - [`catalogue`] handles statements that show or define schemas and tables.
+//! - [`ddl`] checks statements that define tables, and vschema entries.
+//! - [`metadata`] answers SHOW and `information_schema` for a keyspace.
 //! - [`vitess`] parses Vitess's own statements, targets and directives.
 //! - [`load_data`] reads the rows of LOAD DATA.
 
-pub mod catalogue;
+pub mod ddl;
 pub mod load_data;
+pub mod metadata;
 mod rows;
 pub mod sharding;
 mod target;
+#[cfg(test)]
+mod tests;
 pub mod vitess;

@@ -1,5 +1,5 @@
 //! Keeps the table definitions and the vschema of a sharded keyspace consistent. The rules are in
-//! `vt_planner::catalogue`; this module reads their input from the servers. It checks clients' DDL and ALTER VSCHEMA,
+//! `vt_planner::ddl`; this module reads their input from the servers. It checks clients' DDL and ALTER VSCHEMA,
 //! and the changes that the leading coordinator is asked to apply.
 
 mod audit;
@@ -15,9 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use vt_planner::catalogue::{
-    Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered,
-};
+use vt_planner::ddl::{Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered};
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_proto::wire::session_question::What;

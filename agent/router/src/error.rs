@@ -155,7 +155,7 @@ pub enum RouterError {
     #[error(
         "vitrail: no single server can answer this information_schema query (it covers keyspaces such as {0}); select one keyspace first, or filter on table_schema = 'NAME', without DATABASE(), variables and other tables"
     )]
-    CatalogueApart(String),
+    MetadataApart(String),
     #[error(
         "vitrail: the transaction is committed on {committed}, and not on {failed}; check the data before you retry"
     )]
@@ -474,7 +474,7 @@ impl RouterError {
             Self::OfServer { code, .. } => *code,
             Self::DiagnosticsLost => DIAGNOSTICS_LOST,
             Self::RoutingChanged(_) => TABLE_DEFINITION_CHANGED,
-            Self::SeveralReplicaSets { .. } | Self::CatalogueApart(_) => SEVERAL_REPLICA_SETS,
+            Self::SeveralReplicaSets { .. } | Self::MetadataApart(_) => SEVERAL_REPLICA_SETS,
             Self::PartlyCommitted { .. } => PARTLY_COMMITTED,
             Self::AnswerTooLong(_) => error_code::TOO_BIG_SELECT,
             Self::XaOnReplica => error_code::OPTION_PREVENTS_STATEMENT,

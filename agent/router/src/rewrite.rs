@@ -6,7 +6,7 @@ mod literal;
 mod moving_tables;
 pub mod parameters;
 
-use vt_planner::catalogue::{Fact, with_facts};
+use vt_planner::metadata::{Fact, with_facts};
 use vt_sql::{Kind, Traits, ddl::defined_table};
 
 pub use self::information_schema::{Detour, INFORMATION_SCHEMA};

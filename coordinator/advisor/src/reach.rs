@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::catalogue::Definition;
+use vt_planner::ddl::Definition;
 use vt_planner::sharding::{
     Answer, Answers, Catalog as _, Part, Query, Question, Refusal, Route, StepKind, route,
 };

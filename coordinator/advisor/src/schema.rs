@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::catalogue::TableFacts;
+use vt_planner::ddl::TableFacts;
 use vt_planner::sharding::{Column, ColumnKind, Keys};
 
 #[derive(Debug, Clone, Default)]

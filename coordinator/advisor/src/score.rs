@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::catalogue::{check_entry, check_foreign_key, unenforced_keys};
+use vt_planner::ddl::{check_entry, check_foreign_key, unenforced_keys};
 use vt_vschema::{CompiledTable, TableKind};
 
 use crate::catalog::{Cluster, Sharded};

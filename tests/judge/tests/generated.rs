@@ -6,7 +6,8 @@ use std::time::Duration;
 use vt_judge::generate::{Wish, generate};
 
 #[tokio::test]
-async fn generated_statements_return_the_same_results_on_shards_as_on_one_server() -> anyhow::Result<()> {
+async fn generated_statements_return_the_same_results_on_shards_as_on_one_server()
+-> anyhow::Result<()> {
     let statements = 1_500;
     let report = generate(&Wish {
         seed: 1,

@@ -16,7 +16,8 @@ use super::{KEYSPACE, failover::mysqld_pids, finish, more_writes, on_a_cluster, 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn agents_and_mysqlds_restart_and_serve_while_all_coordinators_are_down() -> anyhow::Result<()> {
+async fn agents_and_mysqlds_restart_and_serve_while_all_coordinators_are_down() -> anyhow::Result<()>
+{
     on_a_cluster(go_on_alone).await
 }
 

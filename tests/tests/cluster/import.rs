@@ -19,7 +19,8 @@ const ROWS: u64 = 24_000;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn dumps_are_imported_completely_despite_interruptions_and_the_console_works() -> anyhow::Result<()> {
+async fn dumps_are_imported_completely_despite_interruptions_and_the_console_works()
+-> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         whole(cluster).await.context("an unsharded keyspace")?;
         sharded(cluster).await.context("a sharded keyspace")?;
@@ -36,7 +37,8 @@ async fn dumps_are_imported_completely_despite_interruptions_and_the_console_wor
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=follow"]
-async fn imports_pause_for_lagging_replicas_and_events_and_create_database_work() -> anyhow::Result<()> {
+async fn imports_pause_for_lagging_replicas_and_events_and_create_database_work()
+-> anyhow::Result<()> {
     on_a_cluster(async |cluster| {
         paused(cluster).await.context("a late replica")?;
         databases::import_events(cluster).await.context("events")?;

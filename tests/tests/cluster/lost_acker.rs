@@ -14,8 +14,7 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers, wr
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_lost_acker_is_removed_so_that_a_later_failover_succeeds() -> anyhow::Result<()>
-{
+async fn a_lost_acker_is_removed_so_that_a_later_failover_succeeds() -> anyhow::Result<()> {
     on_a_cluster(lose_an_acker).await
 }
 

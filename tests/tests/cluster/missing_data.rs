@@ -14,7 +14,8 @@ use super::{failed_over, finish, more_writes, on_a_cluster, primary, writers};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn a_tablet_with_missing_data_waits_until_it_returns_or_an_operator_gives_it_up() -> anyhow::Result<()> {
+async fn a_tablet_with_missing_data_waits_until_it_returns_or_an_operator_gives_it_up()
+-> anyhow::Result<()> {
     on_a_cluster(miss_data).await
 }
 
@@ -53,7 +54,8 @@ async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {
 /// A clone waits for its donor's commits, which wait for acknowledgements that no replica can give until it is cloned.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make long SUITE=clusters"]
-async fn replicas_that_lost_their_data_are_cloned_although_commits_wait_for_acks() -> anyhow::Result<()> {
+async fn replicas_that_lost_their_data_are_cloned_although_commits_wait_for_acks()
+-> anyhow::Result<()> {
     on_a_cluster(lose_all_replicas).await
 }
 

@@ -1,7 +1,7 @@
 //! Row counts and warnings of a statement that ran as several. No single server has them all, so the router keeps them
 //! for the next statement.
 
-use vt_planner::catalogue::Fact;
+use vt_planner::metadata::Fact;
 use vt_wire::result_set::TextResult;
 
 use super::{Failure, Target, Worker, internal};

@@ -1,6 +1,6 @@
 //! Replaces the schema names of shards with the keyspace name in a buffered result.
 
-use vt_planner::catalogue::Renames;
+use vt_planner::metadata::Renames;
 use vt_wire::packet::{HEADER_LENGTH, Header, put_packet};
 use vt_wire::reader::put_lenenc_bytes;
 use vt_wire::response::{EOF_BYTE, ERR_BYTE, ErrPacket};

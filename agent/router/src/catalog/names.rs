@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::catalogue::Renames;
+use vt_planner::metadata::Renames;
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot};
 
 use super::is_sharded;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vt_planner::catalogue::{Proof, TableFacts, check_entry};
+use vt_planner::ddl::{Proof, TableFacts, check_entry};
 use vt_planner::sharding::{ColumnKind, Shard};
 use vt_proto::wire::TableProblem;
 use vt_sql::{

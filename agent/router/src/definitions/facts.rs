@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vt_interpreter::Row;
-use vt_planner::catalogue::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
+use vt_planner::ddl::{Cascade, Changes, TableFacts, altered_lookup_table, unenforced_keys};
 use vt_planner::sharding::{Catalog, Column, Details, Keys, Keyspace, NEUTRAL_SCHEMA, Part, Shard};
 use vt_sql::value::hex;
 use vt_vschema::{CompiledKeyspace, CompiledTable, OWN_LOOKUP_SUFFIX};

@@ -1,6 +1,6 @@
 //! Checks that a table's rows are in the shards where a new vschema entry expects them.
 
-use vt_planner::catalogue::{Proof, TableFacts};
+use vt_planner::ddl::{Proof, TableFacts};
 use vt_planner::sharding::Shard;
 use vt_sql::splice::{qualified, quoted};
 use vt_vschema::{CompiledTable, TableVindex, vindex::KeyspaceId};

@@ -2,7 +2,7 @@
 //! an entry keeps it, so the table that takes the name must match it. The old name also keeps its entry, as after DROP
 //! TABLE, unless it owns lookup vindexes.
 
-use vt_planner::catalogue::Changes;
+use vt_planner::ddl::Changes;
 use vt_sql::splice::quoted;
 use vt_vschema::{CompiledKeyspace, CompiledTable};
 

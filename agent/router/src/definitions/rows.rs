@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vt_planner::catalogue::{Changes, KeyPart, TableFacts, Verb};
+use vt_planner::ddl::{Changes, KeyPart, TableFacts, Verb};
 use vt_planner::sharding::ColumnKind;
 use vt_proto::workflow::DUPLICATE_MARK;
 use vt_sql::{LexOptions, ddl::Divergence, splice::quoted_name};

@@ -8,7 +8,7 @@ mod temporary;
 use std::rc::Rc;
 
 use vt_interpreter::Changes;
-use vt_planner::catalogue::Definition;
+use vt_planner::ddl::Definition;
 use vt_planner::sharding::Refusal;
 use vt_sql::{Kind, Lexer, Show, Traits};
 use vt_vschema::TableKind;

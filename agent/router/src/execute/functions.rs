@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use vt_planner::catalogue::{called_functions, unusable_functions};
+use vt_planner::ddl::{called_functions, unusable_functions};
 use vt_planner::sharding::{NEUTRAL_SCHEMA, Part, Refusal};
 use vt_sql::value::hex;
 

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::catalogue::{AnsweringShard, rewrite};
+use vt_planner::metadata::{AnsweringShard, rewrite};
 use vt_planner::sharding::Part;
 use vt_sql::{Kind, Traits};
 

@@ -2,7 +2,7 @@
 //! character set. Otherwise the table would be treated as existing only in the first shard.
 
 use vt_interpreter::Servers;
-use vt_planner::catalogue::Changes;
+use vt_planner::ddl::Changes;
 use vt_planner::sharding::Refusal;
 use vt_sql::ddl::{NameCase, decode};
 use vt_sql::{ClientCharset, Kind, Lexer};

@@ -2,7 +2,7 @@
 //! the change.
 
 use vt_interpreter::Changes;
-use vt_planner::catalogue::lookup_table;
+use vt_planner::ddl::lookup_table;
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
 use vt_sql::LexOptions;

@@ -2,7 +2,7 @@
 //! selected, because a server of another replica set would return no rows. A query that no single server can answer is
 //! refused.
 
-use vt_planner::catalogue::{Question, Subject};
+use vt_planner::metadata::{Question, Subject};
 use vt_proto::routing::{KeyspaceRoute, RoutingSnapshot, ShardRoute};
 use vt_sql::Traits;
 use vt_wire::values::Value;
@@ -139,9 +139,7 @@ fn choose<'a>(
             .iter()
             .take(NAMED_MAX)
             .map(|it| it.keyspace.name.as_str());
-        return Err(RouterError::CatalogueApart(
-            Vec::from_iter(names).join(", "),
-        ));
+        return Err(RouterError::MetadataApart(Vec::from_iter(names).join(", ")));
     }
     Ok(renamed.first().map(|it| **it).or(all.first().copied()))
 }

@@ -1,7 +1,7 @@
 //! The copy of one table in one direction, and the SQL that copies and compares its rows. Values stay in the server:
 //! only keys pass through the engine.
 
-use vt_planner::catalogue::{Proof, TableFacts};
+use vt_planner::ddl::{Proof, TableFacts};
 use vt_planner::sharding::{Column, ColumnKind};
 use vt_proto::keyrange::KeyRange;
 use vt_sql::value::string;

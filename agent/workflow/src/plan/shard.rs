@@ -1,6 +1,6 @@
 //! The flows between a keyspace's old and new layout, and the checks of the new vschema against the tables.
 
-use vt_planner::catalogue::{check_entry, unenforced_keys};
+use vt_planner::ddl::{check_entry, unenforced_keys};
 use vt_planner::sharding::{Keys, UniqueKey};
 
 use super::flow::Flow;

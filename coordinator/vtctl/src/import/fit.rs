@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vt_planner::catalogue;
+use vt_planner::ddl;
 use vt_sql::{Plan, classify, ddl::ObjectKind};
 use vt_vschema::CompiledKeyspace;
 
@@ -128,7 +128,7 @@ pub(super) fn refusal(
     if let Plan::Refuse(why) = Plan::unsharded(&classify(&definition.sql, &options)) {
         return Some(why.to_string());
     }
-    let read = catalogue::Definition::read(&definition.sql, &options, keyspace, vschema?);
+    let read = ddl::Definition::read(&definition.sql, &options, keyspace, vschema?);
     read.err().map(|why| why.to_string())
 }
 

@@ -16,7 +16,8 @@ const PACK_SLOTS: u32 = 1024;
 const LOOKS: usize = 72;
 /// The environment variable that passes the store's folder to the measured process.
 const MEASURED: &str = "VT_STORE_MEASURED";
-const THIS_TEST: &str = "tests::scale::the_leaders_requests_and_memory_stay_bounded_for_a_large_store";
+const THIS_TEST: &str =
+    "tests::scale::the_leaders_requests_and_memory_stay_bounded_for_a_large_store";
 
 fn divisor() -> u64 {
     env::var("VT_STORE_DIVISOR").map_or(200, |it| it.parse().unwrap())

@@ -2,8 +2,8 @@
 //! router does, and runs nothing.
 
 use serde_json::Value as Json;
-use vt_planner::catalogue::{self, Definition};
 use vt_planner::vitess::{Command, Target};
+use vt_planner::{ddl::Definition, metadata};
 use vt_sql::{Kind, LexOptions, Plan, Show, classify, syntax::Modes};
 
 use super::Verdict;
@@ -69,7 +69,7 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
         return Ok(Reach::One(&place.name));
     };
     let shards: Vec<&str> = place.shards.iter().map(|it| &it.schema[..]).collect();
-    let home = catalogue::AnsweringShard {
+    let home = metadata::AnsweringShard {
         keyspace: &place.name,
         schema: shards[0],
         shards: &shards,
@@ -79,7 +79,7 @@ pub fn reach<'a>(sql: &str, world: &'a World) -> Result<Reach<'a>, String> {
             Definition::read(sql, options, &place.name, vschema).map(|_| Reach::All(&place.name))
         }
         Kind::Show(_) | Kind::Explain { .. } | Kind::Do => {
-            catalogue::rewrite(sql, options, Modes::default(), &home)
+            metadata::rewrite(sql, options, Modes::default(), &home)
                 .map(|_| Reach::One(&place.name))
         }
         _ => return Err("this statement in a sharded keyspace".to_owned()),

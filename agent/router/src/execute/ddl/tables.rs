@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use tokio::time::sleep;
 use vt_interpreter::{Changes, Servers};
-use vt_planner::catalogue::{self, Definition, KeyPart, TableFacts, Verb};
+use vt_planner::ddl::{self, Definition, KeyPart, TableFacts, Verb};
 use vt_planner::sharding::{
     Plan, Refusal, Route, Sequence, SequenceKind, Shard, StepKind, WriteStep,
 };
@@ -27,7 +27,7 @@ const UNCHECKABLE: [u16; 2] = [1104, 1235];
 
 #[derive(Debug)]
 pub struct TableDdl {
-    pub(super) changes: catalogue::Changes,
+    pub(super) changes: ddl::Changes,
     pub(super) shards: Vec<Shard>,
     vschema: Rc<CompiledKeyspace>,
     is_temporary: bool,

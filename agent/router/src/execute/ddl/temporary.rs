@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use vt_planner::catalogue::{Definition, Verb};
+use vt_planner::ddl::{Definition, Verb};
 use vt_planner::sharding::Column;
 use vt_sql::splice::qualified;
 

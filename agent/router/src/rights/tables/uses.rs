@@ -1,6 +1,6 @@
 //! Finds the tables that a statement uses, and the rights that it needs on each. Pure.
 
-use vt_planner::catalogue::Changes;
+use vt_planner::ddl::Changes;
 use vt_planner::vitess::Target;
 use vt_proto::user::Rights;
 use vt_sql::cursor::Cursor;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vt_planner::catalogue::check_foreign_keys;
+use vt_planner::ddl::check_foreign_keys;
 use vt_proto::wire::WorkflowCheckResult as Checked;
 use vt_sql::base_table::NOT_A_VIEW;
 

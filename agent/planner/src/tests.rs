@@ -5,7 +5,14 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::*;
+use std::borrow::Cow;
+
+use vt_sql::{LexOptions, syntax::Modes};
+
+use crate::{
+    ddl::Definition,
+    metadata::{AnsweringShard, Renames, rewrite},
+};
 
 const VSCHEMA: &str = r#"{
     "sharded": true,
@@ -76,12 +83,12 @@ fn check(name: &str, answer: impl Fn(&str) -> String) {
 
 #[test]
 fn metadata_statements_are_rewritten_so_that_one_shard_answers_for_the_keyspace() {
-    check("catalogue.case", rewritten);
+    check("metadata.case", rewritten);
 }
 
 #[test]
 fn ddl_is_rewritten_to_run_on_each_shard_separately() {
-    check("catalogue_definition.case", defined);
+    check("ddl.case", defined);
 }
 
 #[test]

@@ -4,33 +4,24 @@
 //!
 //! ```
 //! use vt_sql::LexOptions;
-//! use vt_planner::catalogue::{Place, rewrite};
+//! use vt_planner::metadata::{AnsweringShard, rewrite};
 //! use vt_sql::syntax::Modes;
 //!
 //! let shards = ["shop$_80", "shop$80_"];
-//! let place = Place { keyspace: "shop", schema: "shop$_80", shards: &shards };
+//! let place = AnsweringShard { keyspace: "shop", schema: "shop$_80", shards: &shards };
 //! let sql = b"SELECT table_name FROM information_schema.tables WHERE table_schema = 'shop'";
 //! let text = rewrite(sql, &LexOptions::default(), Modes::default(), &place)?;
 //! assert!(text.ends_with(b"WHERE table_schema = 'shop$_80'"));
 //! # Ok::<(), vt_planner::sharding::Refusal>(())
 //! ```
 
-mod changes;
-mod check;
-mod definition;
-mod foreign;
-mod functions;
 mod hide;
-mod lookup_table;
-mod proof;
 mod query;
 mod renames;
 mod session;
 mod show;
 mod subject;
 mod tables;
-#[cfg(test)]
-mod tests;
 
 use std::borrow::Cow;
 
@@ -40,17 +31,9 @@ use vt_sql::{
 
 use crate::sharding::Refusal;
 
-pub use changes::{Cascade, Changes, Verb};
-pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
-pub use definition::Definition;
-pub use foreign::{check_foreign_key, check_foreign_keys};
-pub use functions::{called_functions, unusable_functions};
-pub use lookup_table::{altered_lookup_table, lookup_table};
-pub use proof::Proof;
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
 pub use subject::{Question, Subject};
-pub use vt_sql::ddl::KeyPart;
 
 /// A sharded keyspace, and the shard that answers metadata queries for it.
 #[derive(Debug, Clone, Copy)]

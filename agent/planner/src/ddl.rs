@@ -1,0 +1,18 @@
+//! Checks DDL and vschema entries of a sharded keyspace, and writes each shard's statement.
+
+mod changes;
+mod check;
+mod definition;
+mod foreign;
+mod functions;
+mod lookup_table;
+mod proof;
+
+pub use changes::{Cascade, Changes, Verb};
+pub use check::{TableFacts, check_entry, check_statement, newly_numbered, unenforced_keys};
+pub use definition::Definition;
+pub use foreign::{check_foreign_key, check_foreign_keys};
+pub use functions::{called_functions, unusable_functions};
+pub use lookup_table::{altered_lookup_table, lookup_table};
+pub use proof::Proof;
+pub use vt_sql::ddl::KeyPart;
