@@ -91,7 +91,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .boxed(".vitrail.v1.Desired.workflows")
         .boxed(".vitrail.v1.Report.workflows")
         .boxed(".vitrail.v1.Desired.follow")
-        .boxed(".vitrail.v1.SessionAnswer.inspection")
+        .boxed(".vitrail.v1.AgentAnswer.inspection")
         .boxed(".vitrail.v1.AgentMessage.answer")
         .boxed(".vitrail.v1.CoordinatorMessage.request")
         .compile_fds(descriptors)?;

@@ -58,7 +58,7 @@ use crate::{
     uplink::{
         Connections,
         desired::Arrival,
-        report::{TaskLine, Uplink},
+        report::{TaskChannels, Uplink},
         router_link::RouterLink,
         routing::{Publish, RoutingWatch, load},
         saved_desired::SavedDesired,
@@ -343,7 +343,7 @@ async fn start_supervisor(
     config: &Config,
     config_path: &Path,
     users: KnownUsers,
-    task_line: TaskLine,
+    task_line: TaskChannels,
     registry: &mut Registry,
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,

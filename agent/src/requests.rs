@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use vt_proto::wire::{SessionAnswer, SessionQuestion, session_question::What};
+use vt_proto::wire::{AgentAnswer, AgentRequest, agent_request::What};
 use vt_router::{RouterHandle, elsewhere::Checker};
 
 use self::{
@@ -16,7 +16,7 @@ use crate::{
     config::Config,
     mysqld::Layout,
     tasks::workflows::own_server,
-    uplink::{RequestHandler, Stream, report::TaskLine},
+    uplink::{RequestHandler, Stream, report::TaskChannels},
 };
 
 mod drop_schemas;
@@ -35,7 +35,7 @@ pub struct Dispatcher {
 }
 
 struct RouterHandlers {
-    sessions: Box<dyn Fn(&SessionQuestion) -> SessionAnswer + Send + Sync>,
+    sessions: Box<dyn Fn(&AgentRequest) -> AgentAnswer + Send + Sync>,
     definitions: Checker,
 }
 
@@ -51,7 +51,7 @@ impl Dispatcher {
         config: &Config,
         inspector: Inspector,
         router: Option<&RouterHandle>,
-        tasks: &TaskLine,
+        tasks: &TaskChannels,
     ) -> Arc<Self> {
         let (layout, credentials) = (Layout::new(&config.data_dir, None), &config.credentials);
         let orders = tasks.orders.subscribe();
@@ -73,13 +73,13 @@ impl Dispatcher {
     /// None: the request gets no answer, and the leader lists this agent as silent.
     async fn dispatch(
         &self,
-        request: &SessionQuestion,
+        request: &AgentRequest,
         stream: Stream,
-    ) -> Result<Option<SessionAnswer>, String> {
+    ) -> Result<Option<AgentAnswer>, String> {
         // The leader relays requests of other routers on the routers' stream, so that one must not reach the data.
         let tablet = self.tablet.as_ref().filter(|_| stream == Stream::Tablet);
         let tablet = tablet.ok_or(UNSUPPORTED);
-        let mut answer = SessionAnswer::default();
+        let mut answer = AgentAnswer::default();
         match request.what.as_ref().ok_or(UNSUPPORTED)? {
             What::List(_)
             | What::Find(_)
@@ -124,18 +124,18 @@ impl Dispatcher {
 impl RequestHandler for Dispatcher {
     fn answer(
         self: Arc<Self>,
-        request: SessionQuestion,
+        request: AgentRequest,
         stream: Stream,
-    ) -> BoxFuture<'static, Option<SessionAnswer>> {
+    ) -> BoxFuture<'static, Option<AgentAnswer>> {
         Box::pin(async move {
             let answer = match Box::pin(self.dispatch(&request, stream)).await {
                 Ok(answer) => answer?,
-                Err(error) => SessionAnswer {
+                Err(error) => AgentAnswer {
                     error: Some(error),
-                    ..SessionAnswer::default()
+                    ..AgentAnswer::default()
                 },
             };
-            Some(SessionAnswer {
+            Some(AgentAnswer {
                 id: request.id,
                 knows_workflows: true,
                 ..answer

@@ -26,7 +26,7 @@ use crate::{
     },
     uplink::{
         desired::Arrival,
-        report::{Outgoing, TaskLine},
+        report::{Outgoing, TaskChannels},
         saved_desired::SavedDesired,
     },
 };
@@ -70,7 +70,7 @@ impl<T: Clone> Running<T> {
 
 /// The state of the task loop.
 pub struct Runner {
-    line: TaskLine,
+    line: TaskChannels,
     reports: watch::Receiver<Option<Arc<Outgoing>>>,
     installs: mpsc::Sender<Install>,
     layout: Layout,
@@ -86,7 +86,7 @@ pub struct Runner {
 impl Runner {
     pub fn new(
         (config, mysqld, config_path): (&Config, &MysqldConfig, PathBuf),
-        line: TaskLine,
+        line: TaskChannels,
         reports: watch::Receiver<Option<Arc<Outgoing>>>,
         installs: mpsc::Sender<Install>,
     ) -> Self {

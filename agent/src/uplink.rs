@@ -12,11 +12,11 @@ use tonic::transport::Channel;
 use vt_proto::{
     cluster::{Kinship, kinship},
     topology::Endpoint,
-    wire::{SessionAnswer, SessionQuestion},
+    wire::{AgentAnswer, AgentRequest},
 };
 use vt_tls::live::Live;
 
-use self::report::TaskLine;
+use self::report::TaskChannels;
 use crate::config::Config;
 
 pub mod desired;
@@ -39,7 +39,7 @@ pub struct Connections {
     pub connected: watch::Sender<bool>,
     /// The connection of the tablet to the leader.
     pub leader: watch::Sender<Option<Channel>>,
-    pub tasks: TaskLine,
+    pub tasks: TaskChannels,
 }
 
 impl Connections {
@@ -74,9 +74,9 @@ pub trait RequestHandler: Send + Sync {
     /// The future must run to its end even if the stream ends, because it may be changing data. None: send no answer.
     fn answer(
         self: Arc<Self>,
-        request: SessionQuestion,
+        request: AgentRequest,
         stream: Stream,
-    ) -> BoxFuture<'static, Option<SessionAnswer>>;
+    ) -> BoxFuture<'static, Option<AgentAnswer>>;
 }
 
 /// Compares a coordinator's cluster id with the known one, and stores it if it is a newer group of the same cluster. At

@@ -189,7 +189,7 @@ impl Console {
                 sizes: &sizes,
                 history: &api.monitor.history(),
                 activity: &activity,
-                stock: &|set| api.monitor.stores.stock(set),
+                scan: &|set| api.monitor.stores.scan(set),
                 visitor,
                 request: &request,
                 request_id,

@@ -127,7 +127,7 @@ impl Monitor {
         if sight.status.is_leader {
             all = findings(
                 sight,
-                &|set| self.stores.stock(set),
+                &|set| self.stores.scan(set),
                 self.tls.as_ref().map(remaining_ms),
                 &self.hosts(),
             );

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 use vt_coordinator_core::{
     Core,
-    backup::{self, BackupContext, Finding, Stocktaking, retention},
+    backup::{self, BackupContext, Finding, StoreScan, retention},
     log::{codec, state::State},
 };
 use vt_proto::{
@@ -26,7 +26,7 @@ use vt_proto::{
     ids::ReplicaSetName,
     task::OpenEpoch,
 };
-use vt_store::{Catalog, Shelf, Store, StoreConfig, StoreError};
+use vt_store::{Catalog, Store, StoreConfig, StoreError, StorePrefix};
 
 use crate::node::{Handle, NodeStatus, WriteError};
 
@@ -47,7 +47,7 @@ const CONFLICTS_MAX: usize = 5;
 /// The leader's access to the backup stores, and the results of its last scans.
 pub struct Stores {
     node: Handle,
-    stocks: Mutex<BTreeMap<ReplicaSetName, Stocktaking>>,
+    scans: Mutex<BTreeMap<ReplicaSetName, StoreScan>>,
     catalog: Catalog,
 }
 
@@ -65,20 +65,20 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub fn of(scene: &BackupContext<'_>) -> Self {
+    pub fn of(context: &BackupContext<'_>) -> Self {
         Self {
-            cluster_id: scene.state.cluster_id.clone(),
-            store: scene.state.stores[&scene.policy.store].value.clone(),
-            policy: scene.policy.clone(),
-            reign: backup::reign(scene.state, scene.set),
-            backups: scene.backups().cloned().collect(),
-            log_from_ms: retention::log_from_ms(scene),
-            fresh_ms: scene.archive().map_or(0, |it| it.fresh_ms),
+            cluster_id: context.state.cluster_id.clone(),
+            store: context.state.stores[&context.policy.store].value.clone(),
+            policy: context.policy.clone(),
+            reign: backup::reign(context.state, context.set),
+            backups: context.backups().cloned().collect(),
+            log_from_ms: retention::log_from_ms(context),
+            fresh_ms: context.archive().map_or(0, |it| it.fresh_ms),
         }
     }
 
-    fn shelf(&self, lineage: u64) -> Shelf {
-        Shelf {
+    fn prefix(&self, lineage: u64) -> StorePrefix {
+        StorePrefix {
             set: self.policy.set.to_string(),
             lineage,
         }
@@ -86,20 +86,20 @@ impl Ledger {
 
     /// Opens the store and records there where the current lineage began and the last epoch ended. Also returns the
     /// set's lineages, oldest first.
-    async fn open(&self) -> Result<(Store, Vec<Shelf>), StoreError> {
+    async fn open(&self) -> Result<(Store, Vec<StorePrefix>), StoreError> {
         let store = Store::open(&config(&self.store), Some(&self.cluster_id)).await?;
-        let current = self.shelf(self.policy.lineage);
+        let current = self.prefix(self.policy.lineage);
         if let Some(origin) = &self.policy.origin {
             store
-                .begin_lineage(&current, &self.shelf(origin.lineage), &origin.gtid)
+                .begin_lineage(&current, &self.prefix(origin.lineage), &origin.gtid)
                 .await?;
         }
         if let Some((epoch, kept)) = self.reign.as_ref().and_then(OpenEpoch::ended) {
             store.end_epoch(&current, epoch, &kept).await?;
         }
-        let mut shelves = store.shelves().await?;
-        shelves.retain(|it| it.set == current.set);
-        Ok((store, shelves))
+        let mut prefixes = store.prefixes().await?;
+        prefixes.retain(|it| it.set == current.set);
+        Ok((store, prefixes))
     }
 }
 
@@ -150,18 +150,18 @@ impl Stores {
     pub fn new(node: Handle) -> Self {
         Self {
             node,
-            stocks: Mutex::default(),
+            scans: Mutex::default(),
             catalog: Catalog::default(),
         }
     }
 
     /// The result of the last scan of a replica set's store.
-    pub fn stock(&self, set: &ReplicaSetName) -> Stocktaking {
-        self.stocks().get(set).cloned().unwrap_or_default()
+    pub fn scan(&self, set: &ReplicaSetName) -> StoreScan {
+        self.scans().get(set).cloned().unwrap_or_default()
     }
 
-    fn stocks(&self) -> MutexGuard<'_, BTreeMap<ReplicaSetName, Stocktaking>> {
-        self.stocks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn scans(&self) -> MutexGuard<'_, BTreeMap<ReplicaSetName, StoreScan>> {
+        self.scans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A linearizable read of the set's backup records. It fails on a deposed leader, which therefore deletes nothing.
@@ -182,10 +182,10 @@ impl Stores {
             let (policy, finding) = (ledger.policy.clone(), finding.clone());
             let id = format!("store-{:032x}", rand::random::<u128>());
             let plan = move |core: &Core, status: &NodeStatus| {
-                let scene = core
+                let context = core
                     .backups(&policy.set, status.now)
                     .filter(|it| it.policy.store == policy.store);
-                let commit = scene.and_then(|scene| backup::note(&scene, finding));
+                let commit = context.and_then(|context| backup::note(&context, finding));
                 ((), commit.map(|it| it.into_command(&id)))
             };
             match self.node.plan(None, plan).await?.1 {

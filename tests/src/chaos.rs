@@ -3,7 +3,6 @@
 //! behind.
 
 pub mod backups;
-pub mod bed;
 pub mod bench;
 pub mod fault;
 pub mod files;
@@ -18,6 +17,7 @@ pub mod sharded;
 pub mod soak;
 pub mod stage;
 pub mod step;
+pub mod testbed;
 pub mod timeline;
 pub mod trial;
 pub mod verdict;

@@ -20,8 +20,8 @@ use crate::cluster::{
     login::Login,
 };
 
+mod faults;
 pub mod usage;
-mod vandal;
 mod visit;
 
 pub const KEYSPACE: &str = "commerce";
@@ -117,7 +117,7 @@ pub async fn run_on(cluster: &LocalCluster, seed: u64, seconds: u64) -> anyhow::
     };
     tokio::select! {
         result = work => result?,
-        result = vandal::rage(seed, cluster, &logins, &log) => result?,
+        result = faults::rage(seed, cluster, &logins, &log) => result?,
     }
     stop.send_replace(true);
     while let Some(ended) = sessions.join_next().await {

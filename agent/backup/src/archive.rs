@@ -9,7 +9,7 @@ use std::{convert::Infallible, path::PathBuf, time::Duration};
 
 use tokio::{sync::watch, time::sleep};
 use vt_proto::gtid::GtidSet;
-use vt_store::{Shelf, Store, StoreConfig};
+use vt_store::{Store, StoreConfig, StorePrefix};
 
 pub(crate) use self::timer::PROBE_WAIT_MAX;
 use self::{follower::Follower, spool::Spool};
@@ -25,7 +25,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Archive {
     pub cluster_id: String,
-    pub shelf: Shelf,
+    #[serde(rename = "shelf")]
+    pub prefix: StorePrefix,
     pub epoch: u64,
     /// Earlier epochs, each with the GTIDs that were kept when it ended. The last one is enough.
     pub ended: Vec<(u64, GtidSet)>,
@@ -80,10 +81,10 @@ async fn go_on_from_the_store(
 ) -> Result<Infallible> {
     let store = Store::open(config, Some(&order.cluster_id)).await?;
     for (epoch, kept) in &order.ended {
-        store.end_epoch(&order.shelf, *epoch, kept).await?;
+        store.end_epoch(&order.prefix, *epoch, kept).await?;
     }
     let spool = Spool::open(&store, &order.spool_dir, status).await?;
-    let end = store.archive_end(&order.shelf).await?;
+    let end = store.archive_end(&order.prefix).await?;
     status.send_modify(|status| status.archived = end.position.clone().unwrap_or_default());
     let mut follower = Follower::new(&store, order, &spool, status, end);
     tokio::select! {

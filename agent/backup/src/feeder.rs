@@ -2,7 +2,7 @@
 //! server needs no stop condition.
 
 mod definers;
-mod door;
+mod login;
 
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
@@ -17,7 +17,7 @@ use vt_store::{Plan, Progress, Store};
 
 use self::{
     definers::{Definers, Lookahead, Name},
-    door::ReplicaLogin,
+    login::ReplicaLogin,
 };
 use crate::{
     error::{BackupError, Result},
@@ -50,13 +50,13 @@ pub(crate) async fn roll_forward(
     progress.begin("rolling forward", plan.target.subtract(&have).count());
     let mut definers = Definers::default();
     definers.equip(server).await?;
-    let door = ReplicaLogin::open(&server.version).await?;
-    server.run(&door.statement()).await?;
+    let login = ReplicaLogin::open(&server.version).await?;
+    server.run(&login.statement()).await?;
     server.run("START REPLICA").await?;
     let (applied, seen) = watch::channel(have);
     let (announce, announced) = mpsc::channel(1);
     {
-        let mut feeding = Box::pin(feed(store, plan, door, seen, announce));
+        let mut feeding = Box::pin(feed(store, plan, login, seen, announce));
         tokio::select! {
             Err(error) = &mut feeding => return Err(error),
             outcome = wait_until_applied(server, &plan.target, &applied, (&mut definers, announced), progress) => outcome?,
@@ -113,12 +113,12 @@ async fn wait_until_applied(
 async fn feed(
     store: &Store,
     plan: &Plan,
-    door: ReplicaLogin,
+    login: ReplicaLogin,
     mut applied: watch::Receiver<GtidSet>,
     announce: mpsc::Sender<Announcement>,
 ) -> Result<Infallible> {
     let have = applied.borrow().clone();
-    let (mut replica, mut player) = (door.admit().await?, Player::new(have.clone()));
+    let (mut replica, mut player) = (login.admit().await?, Player::new(have.clone()));
     let (mut ahead, mut ahead_bytes) = (VecDeque::new(), 0);
     let mut lookahead = Lookahead::default();
     for leg in &plan.legs {

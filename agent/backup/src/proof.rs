@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use tokio::time::{Instant, sleep};
 use vt_client::{Connection, ConnectionError};
 use vt_proto::gtid::GtidSet;
-use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreError, now_ms};
+use vt_store::{Moment, Plan, Progress, Store, StoreError, StorePrefix, now_ms};
 
 use crate::{
     archive::PROBE_WAIT_MAX,
@@ -34,7 +34,8 @@ const DICTIONARY: &str = "SELECT SUM(CRC32(CONCAT_WS(',', table_id, name, n_cols
 
 #[derive(Clone, Debug)]
 pub struct Prove {
-    pub shelf: Shelf,
+    #[serde(rename = "shelf")]
+    pub prefix: StorePrefix,
     pub backup: String,
     pub mysqld: Mysqld,
     /// A temporary folder, which is created and later removed with its contents.
@@ -68,10 +69,13 @@ pub async fn prove(store: &Store, order: &Prove, progress: &Progress) -> Result<
 /// report it.
 async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Plan, Digests)> {
     let alone = store
-        .plan(&order.shelf, &Moment::Backup, Some(&order.backup))
+        .plan(&order.prefix, &Moment::Backup, Some(&order.backup))
         .await?;
     let reach = |moment: Moment| async move {
-        match store.plan(&order.shelf, &moment, Some(&order.backup)).await {
+        match store
+            .plan(&order.prefix, &moment, Some(&order.backup))
+            .await
+        {
             Err(StoreError::Unreachable(_)) => Ok(None),
             other => other.map(Some),
         }
@@ -92,7 +96,7 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
             Ok((gtid, digests)) => {
                 let mut plan = reach(Moment::Set(gtid.clone())).await?;
                 if plan.is_none() {
-                    Box::pin(wait_for_archive(store, &order.shelf, &gtid)).await?;
+                    Box::pin(wait_for_archive(store, &order.prefix, &gtid)).await?;
                     plan = reach(Moment::Set(gtid)).await?;
                 }
                 if let Some(plan) = plan {
@@ -111,11 +115,11 @@ async fn choose(store: &Store, order: &Prove, progress: &Progress) -> Result<(Pl
 }
 
 /// Waits for `wanted` to be archived, which is slow on an idle primary. Reads only the archive's end, unlike a plan.
-async fn wait_for_archive(store: &Store, shelf: &Shelf, wanted: &GtidSet) -> Result<()> {
+async fn wait_for_archive(store: &Store, prefix: &StorePrefix, wanted: &GtidSet) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < WAIT_MAX + PROBE_WAIT_MAX {
         sleep(archive_pause(begun.elapsed())).await;
-        let end = store.archive_end(shelf).await?;
+        let end = store.archive_end(prefix).await?;
         if end.position.is_some_and(|it| it.contains(wanted)) {
             break;
         }

@@ -11,7 +11,7 @@ use vt_wire::{
     },
 };
 
-use crate::{error::Result, patience::patiently};
+use crate::{error::Result, retries::patiently};
 
 /// The `server_id` of the simulated replication source.
 pub(crate) const SERVER_ID: u32 = u32::MAX - 2;

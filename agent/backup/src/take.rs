@@ -21,13 +21,13 @@ use tokio::{
     time::{Instant, sleep},
 };
 use vt_client::{Connection, ConnectionError};
-use vt_store::{Manifest, Object, Progress, Shelf, Store, StoreError, blocking, now_ms};
+use vt_store::{Manifest, Object, Progress, Store, StoreError, StorePrefix, blocking, now_ms};
 
 use self::assembly::{Assembly, Piece};
 use crate::{
     error::{BackupError, Result},
     folder::in_folder,
-    patience::patiently,
+    retries::patiently,
     scratch::INHERITED_SETTINGS,
     server::{Queries as _, SYSTEM_SCHEMAS, Server, release},
 };
@@ -41,7 +41,8 @@ const ER_TOO_MANY_CONCURRENT_CLONES: u16 = 3634;
 
 #[derive(Clone, Debug)]
 pub struct Take {
-    pub shelf: Shelf,
+    #[serde(rename = "shelf")]
+    pub prefix: StorePrefix,
     pub id: String,
     pub tablet: String,
     pub epoch: u64,
@@ -132,7 +133,7 @@ impl Drop for Abort {
 /// Takes a backup. If the store already has one with this id, returns that one instead.
 pub async fn take(store: &Store, order: &Take, progress: &Progress) -> Result<Manifest> {
     progress.begin("preparing", 0);
-    match store.manifest(&order.shelf, &order.id).await {
+    match store.manifest(&order.prefix, &order.id).await {
         Err(StoreError::Missing(_)) => {}
         found => return Ok(found?),
     }
@@ -167,7 +168,7 @@ async fn describe(order: &Take) -> Result<Manifest> {
     refuse_what_is_not_copied(&mut connection).await?;
     let mut manifest = Manifest {
         id: order.id.clone(),
-        shelf: order.shelf.clone(),
+        prefix: order.prefix.clone(),
         tablet: order.tablet.clone(),
         epoch: order.epoch,
         server_version: connection.version.clone(),
@@ -221,7 +222,7 @@ async fn copy(
     let (pieces, received) = mpsc::channel(PIECES_WAITING_MAX);
     let (packs, mut full) = mpsc::channel(1);
     let assembly = Assembly::new(
-        store.packer(&order.shelf, &order.tablet).await?,
+        store.packer(&order.prefix, &order.tablet).await?,
         &manifest,
         folder,
     );

@@ -18,7 +18,7 @@ use vt_store::{Manifest, Map, Pack, Progress, Run, Store, blocking};
 
 use crate::{
     error::{BackupError, Result, at},
-    patience::patiently,
+    retries::patiently,
 };
 
 const PACKS_AT_ONCE: usize = 4;
@@ -40,7 +40,7 @@ pub(crate) async fn unpack(
     progress: &Progress,
 ) -> Result<()> {
     let map = store.map(manifest).await?;
-    store.require_packs(&manifest.shelf, &map).await?;
+    store.require_packs(&manifest.prefix, &map).await?;
     progress.begin("fetching", map.packs.iter().map(|pack| pack.bytes).sum());
     let target = Target {
         root: root.to_owned(),
@@ -52,7 +52,7 @@ pub(crate) async fn unpack(
         let pack = &target.map.packs[index];
         patiently(|| {
             let target = Arc::clone(target);
-            store.read_pack(&manifest.shelf, &pack.id, move |pack| {
+            store.read_pack(&manifest.prefix, &pack.id, move |pack| {
                 match target.write(index, pack) {
                     Err(BackupError::Store(error)) => Err(error),
                     written => Ok(written),

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 use vt_planner::ddl::{Changes, TableFacts, Verb, check_entry, check_statement, newly_numbered};
 use vt_planner::sharding::Refusal;
 use vt_proto::routing::RoutingSnapshot;
-use vt_proto::wire::session_question::What;
-use vt_proto::wire::{AlterVschema, DefinitionCheck, SessionQuestion, TablesChanged, Verdict};
+use vt_proto::wire::agent_request::What;
+use vt_proto::wire::{AgentRequest, AlterVschema, DefinitionCheck, TablesChanged, Verdict};
 use vt_sql::{LexOptions, splice::quoted};
 use vt_vschema::{CompiledKeyspace, CompiledTable, Keyspace, OWN_LOOKUP_SUFFIX};
 
@@ -215,13 +215,13 @@ pub async fn send_change(
     let vschema =
         |snapshot: &RoutingSnapshot| snapshot.keyspace(keyspace).map(|it| it.vschema.clone());
     let before = vschema(&worker.topology.load());
-    let question = SessionQuestion {
+    let question = AgentRequest {
         user: user.to_owned(),
         what: Some(What::AlterVschema(AlterVschema {
             keyspace: keyspace.to_owned(),
             statement: statement.to_owned(),
         })),
-        ..SessionQuestion::default()
+        ..AgentRequest::default()
     };
     let leader = shared
         .elsewhere
@@ -245,9 +245,9 @@ pub async fn send_change(
 /// Tells all routers to reload table definitions after DDL. One that misses this reloads within seconds anyway.
 pub async fn announce_ddl(shared: &Shared) {
     shared.ddl_count.fetch_add(1, Ordering::Release);
-    let question = SessionQuestion {
+    let question = AgentRequest {
         what: Some(What::TablesChanged(TablesChanged {})),
-        ..SessionQuestion::default()
+        ..AgentRequest::default()
     };
     if let Some(others) = &shared.elsewhere
         && let Err(reason) = others.ask(question).await

@@ -7,7 +7,7 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
-use vt_proto::wire::{DefinitionCheck, SessionAnswers, SessionQuestion, Verdict};
+use vt_proto::wire::{AgentAnswers, AgentRequest, DefinitionCheck, Verdict};
 
 /// The capacity of the queue of requests for the coordinator stream. The leader handles eight at a time.
 const QUESTIONS_MAX: usize = 16;
@@ -35,8 +35,8 @@ pub struct Elsewhere {
 /// A request, with the channel for the other routers' answers.
 #[derive(Debug)]
 pub struct Question {
-    pub question: SessionQuestion,
-    pub answers: oneshot::Sender<SessionAnswers>,
+    pub question: AgentRequest,
+    pub answers: oneshot::Sender<AgentAnswers>,
 }
 
 /// The receiving end of [`Elsewhere`], read by the agent's coordinator stream.
@@ -64,15 +64,15 @@ pub fn asking() -> (Elsewhere, Questions) {
 
 impl Elsewhere {
     /// Asks all other connected routers and returns their answers. The question's `id` is filled in later.
-    pub async fn ask(&self, question: SessionQuestion) -> Result<SessionAnswers, Unasked> {
+    pub async fn ask(&self, question: AgentRequest) -> Result<AgentAnswers, Unasked> {
         self.ask_within(question, ANSWER_TIME_MAX).await
     }
 
     pub async fn ask_within(
         &self,
-        question: SessionQuestion,
+        question: AgentRequest,
         limit: Duration,
-    ) -> Result<SessionAnswers, Unasked> {
+    ) -> Result<AgentAnswers, Unasked> {
         if !*self.is_connected.borrow() {
             return Err(Unasked::NoLeader);
         }
@@ -82,7 +82,7 @@ impl Elsewhere {
             |_| Unasked::Refused("too many requests are queued for the coordinator".to_owned());
         self.questions.try_send(question).map_err(full)?;
         match timeout(limit, answered).await {
-            Ok(Ok(SessionAnswers {
+            Ok(Ok(AgentAnswers {
                 refused: Some(why), ..
             })) => Err(Unasked::Refused(why)),
             Ok(Ok(answers)) => Ok(answers),

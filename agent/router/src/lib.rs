@@ -44,8 +44,8 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::sync::{Notify, watch};
 use vt_proto::ids::{CellName, ReplicaSetName};
-use vt_proto::wire::session_question::What;
-use vt_proto::wire::{SessionAnswer, SessionQuestion};
+use vt_proto::wire::agent_request::What;
+use vt_proto::wire::{AgentAnswer, AgentRequest};
 
 use crate::archive::Archives;
 use crate::elsewhere::{Checker, Elsewhere};
@@ -355,7 +355,7 @@ impl RouterHandle {
     }
 
     /// Returns the function that answers other routers' requests.
-    pub fn answering(&self) -> impl Fn(&SessionQuestion) -> SessionAnswer + Send + use<> {
+    pub fn answering(&self) -> impl Fn(&AgentRequest) -> AgentAnswer + Send + use<> {
         let processlist = Arc::clone(&self.shared.processlist);
         let ddl_count = Arc::clone(&self.shared.ddl_count);
         move |question| {

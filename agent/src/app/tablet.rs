@@ -13,12 +13,12 @@ use crate::{
     recovery::Recovery,
     supervisor::Handle,
     tasks::{replay::Archives, workflows},
-    uplink::report::TaskLine,
+    uplink::report::TaskChannels,
 };
 
 pub(super) fn start(
     (config, config_path): (&Config, &Path),
-    (handle, line): (&Handle, &TaskLine),
+    (handle, line): (&Handle, &TaskChannels),
     (topology, snapshots): (&Topology, &watch::Sender<Arc<RoutingSnapshot>>),
     (cancel, tasks): (&CancellationToken, &mut JoinSet<()>),
 ) -> anyhow::Result<()> {
@@ -46,7 +46,7 @@ pub(super) fn start(
 pub(super) fn archives(
     config: &Config,
     path: &Path,
-    line: &TaskLine,
+    line: &TaskChannels,
 ) -> anyhow::Result<Option<Archives>> {
     Ok(config.tablet.is_some().then_some(Archives {
         config_path: std::path::absolute(path)?,

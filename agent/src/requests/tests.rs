@@ -26,14 +26,14 @@ fn dispatcher(dir: &Path) -> Arc<Dispatcher> {
         rows: None,
     };
     let inspector = Inspector::new((&config, &path), None, None, Arc::default(), problems);
-    Dispatcher::new(&config, inspector.unwrap(), None, &TaskLine::default())
+    Dispatcher::new(&config, inspector.unwrap(), None, &TaskChannels::default())
 }
 
-fn request(what: Option<What>) -> SessionQuestion {
-    SessionQuestion {
+fn request(what: Option<What>) -> AgentRequest {
+    AgentRequest {
         id: 4,
         what,
-        ..SessionQuestion::default()
+        ..AgentRequest::default()
     }
 }
 

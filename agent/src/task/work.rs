@@ -15,7 +15,7 @@ use vt_proto::{
     task::{Job, JobKind, JobReport, OpenEpoch, TaskProblem, Tasks},
     topology::{Endpoint, replication_user},
 };
-use vt_store::{Moment, Plan, Progress, Shelf, Store, StoreConfig, StoreError};
+use vt_store::{Moment, Plan, Progress, Store, StoreConfig, StoreError, StorePrefix};
 
 use super::options;
 use crate::{
@@ -71,8 +71,8 @@ impl Work {
         Layout::new(&self.config.data_dir, Some(&self.mysqld.data_dir))
     }
 
-    fn shelf(&self, lineage: u64) -> Shelf {
-        Shelf {
+    fn prefix(&self, lineage: u64) -> StorePrefix {
+        StorePrefix {
             set: self.tablet.replica_set.to_string(),
             lineage,
         }
@@ -87,8 +87,8 @@ impl Work {
         if let Some(origin) = &self.tasks.origin {
             store
                 .begin_lineage(
-                    &self.shelf(self.tasks.lineage),
-                    &self.shelf(origin.lineage),
+                    &self.prefix(self.tasks.lineage),
+                    &self.prefix(origin.lineage),
                     &origin.gtid,
                 )
                 .await?;
@@ -168,7 +168,7 @@ impl Work {
         };
         Ok(Archive {
             cluster_id: self.cluster_id.clone(),
-            shelf: self.shelf(self.tasks.lineage),
+            prefix: self.prefix(self.tasks.lineage),
             epoch: reign.epoch.0,
             ended: reign.ended().into_iter().collect(),
             source,
@@ -214,7 +214,7 @@ impl Work {
                 let live = (job.lineage == self.tasks.lineage && self.tasks.archived.is_some())
                     .then(|| self.own_server());
                 let prove = Prove {
-                    shelf: self.shelf(job.lineage),
+                    prefix: self.prefix(job.lineage),
                     backup: job.id.name.clone(),
                     mysqld: self.scratch().await?,
                     work_dir,
@@ -251,7 +251,7 @@ impl Work {
 
     async fn copy(&self, store: &Store, job: &Job, work_dir: PathBuf) -> anyhow::Result<CopyFacts> {
         let take = Take {
-            shelf: self.shelf(job.lineage),
+            prefix: self.prefix(job.lineage),
             id: job.id.name.clone(),
             tablet: self.tablet.alias.to_string(),
             epoch: job.epoch.0,
@@ -278,11 +278,11 @@ impl Work {
             true => Moment::Set(point.gtid.clone()),
             false => Moment::Backup,
         };
-        let mut shelf = self.shelf(point.lineage);
+        let mut prefix = self.prefix(point.lineage);
         if let Some(source) = &job.source {
-            shelf.set = source.set.to_string();
+            prefix.set = source.set.to_string();
         }
-        Ok(store.plan(&shelf, &moment, Some(&point.backup)).await?)
+        Ok(store.plan(&prefix, &moment, Some(&point.backup)).await?)
     }
 
     async fn stage(&self, store: &Store, job: &Job) -> anyhow::Result<RestoreFacts> {

@@ -7,13 +7,13 @@ use vt_backup::Server;
 use vt_proto::desired::Goal;
 use vt_workflow::Meter;
 
-use crate::uplink::report::TaskLine;
+use crate::uplink::report::TaskChannels;
 
 const PERIOD: Duration = Duration::from_secs(5);
 /// The most shards that are reported, because every report contains them.
 const SHARDS_MAX: usize = 1_024;
 
-pub(super) async fn measure(server: Server, line: TaskLine) {
+pub(super) async fn measure(server: Server, line: TaskChannels) {
     let mut meter = Meter::default();
     loop {
         sleep(PERIOD).await;

@@ -25,7 +25,7 @@ use super::{child, frames, usage};
 use crate::{
     config::Config,
     mysqld::{ADMIN_USER, Layout},
-    uplink::report::{Outgoing, TaskLine},
+    uplink::report::{Outgoing, TaskChannels},
 };
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ pub fn own_server(config: &Config) -> Server {
 pub struct Workflows {
     pub config_path: PathBuf,
     pub server: Server,
-    pub line: TaskLine,
+    pub line: TaskChannels,
     pub reports: watch::Receiver<Option<Arc<Outgoing>>>,
     pub routing: watch::Receiver<Arc<RoutingSnapshot>>,
 }
@@ -171,7 +171,7 @@ async fn keep_child(
     config_path: PathBuf,
     id: u64,
     mut inputs: watch::Receiver<WorkflowInput>,
-    line: TaskLine,
+    line: TaskChannels,
 ) {
     loop {
         let Err(error) = follow_child(&config_path, &mut inputs, &line).await;
@@ -185,7 +185,7 @@ async fn keep_child(
 async fn follow_child(
     config_path: &Path,
     inputs: &mut watch::Receiver<WorkflowInput>,
-    line: &TaskLine,
+    line: &TaskChannels,
 ) -> anyhow::Result<std::convert::Infallible> {
     let (_process, mut socket) = child::spawn_as("workflow", config_path, false)?;
     let (mut reading, mut writing) = socket.split();

@@ -15,7 +15,7 @@ use vt_proto::{
     task::TaskReports,
     topology::Endpoint,
     wire::{
-        AgentMessage, AtomicCommits, SessionQuestion, WorkflowReports,
+        AgentMessage, AgentRequest, AtomicCommits, WorkflowReports,
         agent_uplink_client::AgentUplinkClient,
     },
 };
@@ -52,7 +52,7 @@ pub struct Outgoing {
 
 /// The channels for tasks, which travel in desired states and reports but bypass the supervisor.
 #[derive(Clone, Default)]
-pub struct TaskLine {
+pub struct TaskChannels {
     pub orders: watch::Sender<Option<Arrival>>,
     pub reports: watch::Sender<Option<Box<TaskReports>>>,
     pub workflows: watch::Sender<WorkflowReports>,
@@ -63,7 +63,7 @@ pub struct TaskLine {
     pub urgent: Arc<Notify>,
 }
 
-impl TaskLine {
+impl TaskChannels {
     /// The tables that differ from the primary's. Only the first few are listed, because reports are frequent.
     fn differing_tables(&self) -> Vec<String> {
         let check = self.row_check.borrow();
@@ -174,7 +174,7 @@ impl Uplink {
     }
 
     /// Answers a request in a separate task, so that reports continue if the disk hangs.
-    fn answer(&self, request: SessionQuestion, is_legacy: bool, outbox: &Outbox) {
+    fn answer(&self, request: AgentRequest, is_legacy: bool, outbox: &Outbox) {
         let answering = self.requests.clone().answer(request, Stream::Tablet);
         let (outbox, cluster_id) = (outbox.clone(), self.shared.cluster_id.borrow().clone());
         tokio::spawn(async move {

@@ -15,7 +15,7 @@ use tonic::{Status, transport::Channel};
 use vt_proto::{
     requests::WaitingCallers,
     wire::{
-        RouterMessage, SessionAnswers, SessionQuestion, router_link_client::RouterLinkClient,
+        AgentAnswers, AgentRequest, RouterMessage, router_link_client::RouterLinkClient,
         router_message, router_order,
     },
 };
@@ -163,29 +163,29 @@ fn refuse_if_too_large(question: Question) -> Option<Question> {
         "the request to the coordinator has {bytes} bytes, but the limit is {QUESTION_BYTES_MAX} (3 MiB)"
     ));
     // The session may no longer be waiting.
-    let _ = question.answers.send(SessionAnswers {
+    let _ = question.answers.send(AgentAnswers {
         refused,
-        ..SessionAnswers::default()
+        ..AgentAnswers::default()
     });
     None
 }
 
 /// This router's requests on one stream that wait for their answers.
-struct PendingRequests(WaitingCallers<oneshot::Sender<SessionAnswers>>);
+struct PendingRequests(WaitingCallers<oneshot::Sender<AgentAnswers>>);
 
 impl PendingRequests {
     fn new() -> Self {
         Self(WaitingCallers::new(WAITING_MAX, oneshot::Sender::is_closed))
     }
 
-    fn add(&mut self, question: Question) -> SessionQuestion {
-        SessionQuestion {
+    fn add(&mut self, question: Question) -> AgentRequest {
+        AgentRequest {
             id: self.0.add(question.answers),
             ..question.question
         }
     }
 
-    fn answered(&mut self, answers: SessionAnswers) {
+    fn answered(&mut self, answers: AgentAnswers) {
         if let Some(waiter) = self.0.take(answers.id) {
             // The requester may no longer be waiting.
             let _ = waiter.send(answers);
@@ -203,9 +203,9 @@ mod tests {
     async fn a_request_that_would_break_the_stream_is_refused_with_the_limit() {
         let (elsewhere, mut line) = asking();
         line.is_connected.send_replace(true);
-        let question = SessionQuestion {
+        let question = AgentRequest {
             user: "x".repeat(QUESTION_BYTES_MAX),
-            ..SessionQuestion::default()
+            ..AgentRequest::default()
         };
         let (answered, sent) = tokio::join!(elsewhere.ask(question), async {
             refuse_if_too_large(line.questions.recv().await.unwrap())
@@ -217,7 +217,7 @@ mod tests {
     #[tokio::test]
     async fn a_session_request_fails_without_a_leader_or_a_timely_answer() {
         let (elsewhere, mut line) = asking();
-        let ask = || elsewhere.ask(SessionQuestion::default());
+        let ask = || elsewhere.ask(AgentRequest::default());
         assert_eq!(ask().await, Err(Unasked::NoLeader));
 
         line.is_connected.send_replace(true);
@@ -225,10 +225,10 @@ mod tests {
         let mut pending = PendingRequests::new();
         let late = pending.add(line.questions.recv().await.unwrap());
 
-        let answers = |id| SessionAnswers {
+        let answers = |id| AgentAnswers {
             id,
             silent: vec!["zone1-102".to_owned()],
-            ..SessionAnswers::default()
+            ..AgentAnswers::default()
         };
         let (answered, ()) = tokio::join!(ask(), async {
             let question = pending.add(line.questions.recv().await.unwrap());

@@ -7,38 +7,38 @@
 mod alarms;
 mod archive;
 pub mod calendar;
+mod context;
 mod copies;
 mod fork;
 mod orders;
 mod restores;
 pub mod retention;
 pub mod retired;
-mod scene;
 mod schedule;
-mod stock;
+mod store_scans;
 pub mod whole_commits;
 mod workers;
 
-pub use alarms::{ALARMS, Stocktaking, alarms};
+pub use alarms::{ALARMS, StoreScan, alarms};
+pub use context::{BackupContext, Commit, backups_of, restores_of};
 pub use copies::waits_for;
 pub(crate) use fork::loss_accepted;
 pub use orders::{reign, tasks};
 pub use restores::jobs_elsewhere;
 pub(crate) use restores::{has_data, installing, interrupted, may_replace, of_older_lineage};
-pub use scene::{BackupContext, Commit, backups_of, restores_of};
 pub use schedule::next_ms;
-pub use stock::{COLLECT_MS_MAX, Finding, note};
+pub use store_scans::{COLLECT_MS_MAX, Finding, note};
 pub(crate) use workers::unfit;
 
 /// The next step for one replica set, if there is one.
-pub fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    if scene.is_deleted() {
+pub fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    if context.is_deleted() {
         return None;
     }
-    fork::decide(scene)
-        .or_else(|| restores::decide(scene))
-        .or_else(|| archive::decide(scene))
-        .or_else(|| copies::decide(scene))
-        .or_else(|| schedule::decide(scene))
-        .or_else(|| retention::decide(scene))
+    fork::decide(context)
+        .or_else(|| restores::decide(context))
+        .or_else(|| archive::decide(context))
+        .or_else(|| copies::decide(context))
+        .or_else(|| schedule::decide(context))
+        .or_else(|| retention::decide(context))
 }

@@ -14,7 +14,7 @@ use vt_proto::{
 
 use crate::{
     Core,
-    backup::Stocktaking,
+    backup::StoreScan,
     consensus::member::{MemberStatus, NodeStatus, Part},
     log::command::RecordKey,
 };
@@ -127,10 +127,10 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// All findings, worst first. `stock` gives a set's last store scan, `certificate_ms` the certificate's time left.
+/// All findings, worst first. `scan` gives a set's last store scan, `certificate_ms` the certificate's time left.
 pub fn findings(
     sight: ClusterView<'_>,
-    stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
+    scan: &dyn Fn(&ReplicaSetName) -> StoreScan,
     certificate_ms: Option<u64>,
     hosts: &Hosts,
 ) -> Vec<Finding> {
@@ -142,7 +142,7 @@ pub fn findings(
             all: &mut all,
         };
         set::look(sight, &record.value, &mut about);
-        set::backups(sight, name, stock, &mut about);
+        set::backups(sight, name, scan, &mut about);
         for tablet in sight.tablets(name) {
             about.subject = RecordKey::Tablet(tablet.alias.clone());
             tablet::look(sight, &record.value, tablet, &mut about);

@@ -212,7 +212,7 @@ impl wire::admin_server::Admin for Admin {
         let follow = follow.map_err(|error| error::of_conversion(&error))?;
         let (streams, status) = (Arc::clone(&self.streams), self.node.status());
         let make = move |core: &Core, id: &str, now| {
-            let made = core.desk(now).follow(&follow, id);
+            let made = core.leader_view(now).follow(&follow, id);
             // Unless the request is refused, the password is stored before the commit sends agents desired states.
             made.inspect(|_| streams.passwords.keep(&follow, status.borrow().term))
         };
@@ -227,8 +227,8 @@ impl wire::admin_server::Admin for Admin {
         let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
         let ended = set.clone();
         let make = move |core: &Core, id: &str, now| match request.forget {
-            true => core.desk(now).forget_following(&set, id),
-            false => core.desk(now).open_following(&set, id),
+            true => core.leader_view(now).forget_following(&set, id),
+            false => core.leader_view(now).open_following(&set, id),
         };
         let written = self.write(request.request_id, make).await?;
         answer(written).inspect(|_| self.streams.passwords.forget(&ended))
@@ -291,7 +291,10 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let set = error::field("replica_set", &request.replica_set)?;
         let make = move |core: &Core, id: &str, now| {
-            Ok(core.desk(now).delete_replica_set(&set)?.into_command(id))
+            Ok(core
+                .leader_view(now)
+                .delete_replica_set(&set)?
+                .into_command(id))
         };
         answer(self.write(request.request_id, make).await?)
     }

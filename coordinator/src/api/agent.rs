@@ -13,7 +13,7 @@ use vt_proto::{
     desired::Desired,
     report::Report,
     wire::{
-        AgentMessage, CoordinatorMessage, LegacyRequest, SessionAnswer, SessionQuestion,
+        AgentAnswer, AgentMessage, AgentRequest, CoordinatorMessage, LegacyRequest,
         agent_uplink_server::AgentUplink,
     },
 };
@@ -164,7 +164,7 @@ impl Link {
         }
     }
 
-    fn request(&self, request: Box<SessionQuestion>) -> CoordinatorMessage {
+    fn request(&self, request: Box<AgentRequest>) -> CoordinatorMessage {
         let status = self.status.borrow();
         let legacy_request = LegacyRequest::of(&request).filter(|_| !self.knows_requests);
         CoordinatorMessage {
@@ -229,7 +229,7 @@ impl Link {
 /// A message from an agent.
 enum AgentEvent {
     Report(Box<Report>),
-    Answer(Box<SessionAnswer>),
+    Answer(Box<AgentAnswer>),
 }
 
 #[cfg(test)]

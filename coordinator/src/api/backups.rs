@@ -60,7 +60,7 @@ impl Backups {
         &self,
         look: impl FnOnce(LeaderView<'_>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Status> {
-        let look = move |core: &Core, status: &NodeStatus| look(core.desk(status.now));
+        let look = move |core: &Core, status: &NodeStatus| look(core.leader_view(status.now));
         let found = self.node.read(true, look).await.map_err(error::of_read)?;
         found.map_err(|refusal| error::of_refusal(&refusal))
     }
@@ -70,7 +70,8 @@ impl Backups {
         request_id: String,
         make: impl Fn(LeaderView<'_>) -> Result<Commit, Refusal> + Clone + Send + 'static,
     ) -> Result<Written, Status> {
-        let make = move |core: &Core, id: &str, now| Ok(make(core.desk(now))?.into_command(id));
+        let make =
+            move |core: &Core, id: &str, now| Ok(make(core.leader_view(now))?.into_command(id));
         write(&self.node, request_id, CONFLICTS_MAX, make).await
     }
 
@@ -119,7 +120,7 @@ impl backups_server::Backups for Backups {
     ) -> Answer<wire::GetBackupsResponse> {
         let set = caller::take(request).replica_set;
         let stores = self.stores.clone();
-        self.read(move |desk| view::all(desk, &stores, &set))
+        self.read(move |leader| view::all(leader, &stores, &set))
             .await
             .map(Response::new)
     }
@@ -138,7 +139,7 @@ impl backups_server::Backups for Backups {
         let request = caller::take(request);
         let name = valid(parse("name", &request.name))?;
         answer(
-            self.write(request.request_id, move |desk| desk.remove_store(&name))
+            self.write(request.request_id, move |leader| leader.remove_store(&name))
                 .await?,
         )
     }
@@ -158,9 +159,9 @@ impl backups_server::Backups for Backups {
         let set = valid(parse_unless_empty("replica_set", &request.replica_set))?;
         let keyspace = valid(parse_unless_empty("keyspace", &request.keyspace))?;
         let store = valid(parse_unless_empty("store", &request.store))?;
-        let written = self.write(request.request_id.clone(), move |desk| {
-            let sets = desk.sets(set.as_ref(), keyspace.as_ref())?;
-            desk.set_rules(&sets, store.as_ref(), |rules| change_rules(&request, rules))
+        let written = self.write(request.request_id.clone(), move |leader| {
+            let sets = leader.sets(set.as_ref(), keyspace.as_ref())?;
+            leader.set_rules(&sets, store.as_ref(), |rules| change_rules(&request, rules))
         });
         answer(written.await?)
     }
@@ -171,8 +172,8 @@ impl backups_server::Backups for Backups {
     ) -> Answer<wire::BegunResponse> {
         let request = caller::take(request);
         let tablet = valid(parse_unless_empty("tablet", &request.tablet))?;
-        let written = self.write(request.request_id, move |desk| {
-            desk.create_backup(&request.target, tablet.as_ref(), request.allow_primary)
+        let written = self.write(request.request_id, move |leader| {
+            leader.create_backup(&request.target, tablet.as_ref(), request.allow_primary)
         });
         Self::begun(written.await?)
     }
@@ -192,8 +193,8 @@ impl backups_server::Backups for Backups {
             Change::Unspecified => return valid(Err(ConvertError::missing("change"))),
         };
         answer(
-            self.write(request.request_id, move |desk| {
-                desk.change_backup(&request.id, change)
+            self.write(request.request_id, move |leader| {
+                leader.change_backup(&request.id, change)
             })
             .await?,
         )
@@ -220,8 +221,8 @@ impl backups_server::Backups for Backups {
     ) -> Answer<wire::WriteResponse> {
         let request = caller::take(request);
         answer(
-            self.write(request.request_id, move |desk| {
-                desk.cancel_restore(&request.id)
+            self.write(request.request_id, move |leader| {
+                leader.cancel_restore(&request.id)
             })
             .await?,
         )

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::Semaphore, time::sleep};
-use vt_proto::wire::{BusySession, DeadlockVictim, Inspect, session_question::What};
+use vt_proto::wire::{BusySession, DeadlockVictim, Inspect, agent_request::What};
 
 use super::{
     lock_graph::{LockSample, victims},

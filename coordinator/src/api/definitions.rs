@@ -8,7 +8,7 @@ use tonic::Status;
 use vt_coordinator_core::{Core, intent, log::refusal::Refusal};
 use vt_proto::{
     ids::KeyspaceName,
-    wire::{DefinitionCheck, SessionAnswers, Verdict, session_question::What},
+    wire::{AgentAnswers, DefinitionCheck, Verdict, agent_request::What},
 };
 
 use super::{error, routers::Routers};
@@ -104,7 +104,7 @@ pub async fn check(
 
 /// Returns when the connected routers have this revision, or after a second. A router with an older vschema would put
 /// the rows of a new table into the first shard.
-pub async fn await_routers(routers: &Routers, revision: u64) -> SessionAnswers {
+pub async fn await_routers(routers: &Routers, revision: u64) -> AgentAnswers {
     let check = DefinitionCheck {
         revision,
         ..DefinitionCheck::default()
@@ -122,7 +122,7 @@ pub(super) async fn able_router(routers: &Routers) -> Option<String> {
         .map(|it| it.0)
 }
 
-pub(super) fn verdicts(all: SessionAnswers) -> impl Iterator<Item = (String, Verdict)> {
+pub(super) fn verdicts(all: AgentAnswers) -> impl Iterator<Item = (String, Verdict)> {
     all.answers
         .into_iter()
         .filter_map(|it| Some((it.router, it.answer?.verdict?)))

@@ -4,7 +4,7 @@ use tonic::Status;
 use vt_coordinator_core::{Core, intent};
 use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName},
-    wire::{self, session_question::What},
+    wire::{self, agent_request::What},
 };
 
 use super::{

@@ -6,7 +6,7 @@ use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
     gtid::GtidSet,
     ids::TabletAlias,
-    wire::{self, session_question::What},
+    wire::{self, agent_request::What},
 };
 
 use super::{

@@ -285,7 +285,7 @@ impl wire::on_call_server::OnCall for OnCall {
         let found = self.node.read(true, look).await.map_err(error::of_read)?;
         let mut tablets = found
             .ok_or_else(|| Status::not_found(format!("there is no replica set {replica_set}")))?;
-        let question = wire::session_question::What::Inspect(wire::Inspect {
+        let question = wire::agent_request::What::Inspect(wire::Inspect {
             row_check: Some(order.unwrap_or_default()),
             ..wire::Inspect::default()
         });

@@ -5,7 +5,7 @@ use tonic::{Response, Status};
 use vt_coordinator_core::{Core, event::Now, intent};
 use vt_proto::{
     ids::{ReplicaSetName, TabletAlias},
-    wire::{self, session_question::What},
+    wire::{self, agent_request::What},
 };
 
 use super::{

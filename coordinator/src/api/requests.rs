@@ -4,12 +4,12 @@
 use tokio::sync::{mpsc, oneshot};
 use vt_proto::{
     requests::WaitingCallers,
-    wire::{SessionAnswer, SessionQuestion},
+    wire::{AgentAnswer, AgentRequest},
 };
 
-type Caller = oneshot::Sender<SessionAnswer>;
+type Caller = oneshot::Sender<AgentAnswer>;
 /// Boxed, because a channel allocates room for many items at once, and thousands of agents have one each.
-type Call = Box<(SessionQuestion, Caller)>;
+type Call = Box<(AgentRequest, Caller)>;
 
 /// At most `capacity` requests are queued, and as many wait for their answers.
 pub fn channel(capacity: usize) -> (RequestSender, Requests) {
@@ -22,7 +22,7 @@ pub struct RequestSender(mpsc::Sender<Call>);
 
 impl RequestSender {
     /// None if the queue is full. The receiver fails when the stream ends; the caller needs a timeout of its own.
-    pub fn send(&self, request: SessionQuestion) -> Option<oneshot::Receiver<SessionAnswer>> {
+    pub fn send(&self, request: AgentRequest) -> Option<oneshot::Receiver<AgentAnswer>> {
         let (caller, answer) = oneshot::channel();
         self.0.try_send(Box::new((request, caller))).ok()?;
         Some(answer)
@@ -37,13 +37,13 @@ pub struct Requests {
 
 impl Requests {
     /// The next request to send, with its id. Cancelling this loses nothing.
-    pub async fn next(&mut self) -> Option<SessionQuestion> {
+    pub async fn next(&mut self) -> Option<AgentRequest> {
         let (request, caller) = *self.queued.recv().await?;
         let id = self.waiting.add(caller);
-        Some(SessionQuestion { id, ..request })
+        Some(AgentRequest { id, ..request })
     }
 
-    pub fn answered(&mut self, answer: SessionAnswer) {
+    pub fn answered(&mut self, answer: AgentAnswer) {
         if let Some(caller) = self.waiting.take(answer.id) {
             // The caller may have timed out.
             drop(caller.send(answer));

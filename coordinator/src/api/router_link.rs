@@ -10,8 +10,8 @@ use tokio::{
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 use vt_proto::wire::{
-    RouterMessage, RouterOrder, SessionAnswers, SessionQuestion, router_link_server::RouterLink,
-    router_message, router_order, session_question::What,
+    AgentAnswers, AgentRequest, RouterMessage, RouterOrder, agent_request::What,
+    router_link_server::RouterLink, router_message, router_order,
 };
 use vt_tls::listen::Peer;
 
@@ -127,13 +127,13 @@ impl Link {
     }
 
     /// Handles a router's request in the background, so that its stream is not blocked.
-    fn handle(&self, users: &Arc<SqlUserRequests>, question: SessionQuestion) {
+    fn handle(&self, users: &Arc<SqlUserRequests>, question: AgentRequest) {
         let (id, outgoing) = (question.id, self.outgoing.clone());
         if let Some(What::FindDeadlocks(_)) = question.what {
             self.service.deadlocks.start(&self.service.routers);
-            let answers = SessionAnswers {
+            let answers = AgentAnswers {
                 id,
-                ..SessionAnswers::default()
+                ..AgentAnswers::default()
             };
             // The answer may be dropped: the router waits for it with a timeout.
             drop(outgoing.try_send(order(router_order::What::Answers(answers))));
@@ -153,15 +153,12 @@ impl Link {
                     "this router already has {limit} requests in progress"
                 ))),
             };
-            let answers = answered.unwrap_or_else(|status| SessionAnswers {
+            let answers = answered.unwrap_or_else(|status| AgentAnswers {
                 refused: Some(status.message().to_owned()),
-                ..SessionAnswers::default()
+                ..AgentAnswers::default()
             });
             // The router may have disconnected.
-            let order = order(router_order::What::Answers(SessionAnswers {
-                id,
-                ..answers
-            }));
+            let order = order(router_order::What::Answers(AgentAnswers { id, ..answers }));
             drop(timeout(TAKE_TIME_MAX, outgoing.send(order)).await);
         });
     }

@@ -12,9 +12,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
-use vt_proto::wire::{
-    RouterAnswer, SessionAnswer, SessionAnswers, SessionQuestion, session_question::What,
-};
+use vt_proto::wire::{AgentAnswer, AgentAnswers, AgentRequest, RouterAnswer, agent_request::What};
 
 use super::requests::{RequestSender, Requests, channel};
 
@@ -61,7 +59,7 @@ impl Drop for Joined {
 struct PendingAnswer {
     router: String,
     link: u64,
-    answer: Option<oneshot::Receiver<SessionAnswer>>,
+    answer: Option<oneshot::Receiver<AgentAnswer>>,
 }
 
 impl Routers {
@@ -87,7 +85,7 @@ impl Routers {
     }
 
     /// Sends the leader's own request to all routers whose name `is_wanted` accepts.
-    pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool) -> SessionAnswers {
+    pub async fn ask(&self, what: What, is_wanted: impl Fn(&str) -> bool) -> AgentAnswers {
         let limit = match &what {
             What::Inspect(wanted) if wanted.logs => LOGS_TIME_MAX,
             _ => ANSWER_TIME_MAX,
@@ -100,39 +98,39 @@ impl Routers {
         what: What,
         is_wanted: impl Fn(&str) -> bool,
         limit: Duration,
-    ) -> SessionAnswers {
-        let question = SessionQuestion {
+    ) -> AgentAnswers {
+        let question = AgentRequest {
             is_administrator: true,
             what: Some(what),
-            ..SessionQuestion::default()
+            ..AgentRequest::default()
         };
         gather(self.send(question, |_, name| is_wanted(name)), limit).await
     }
 
     /// Sends a request to the agent on one stream.
-    pub async fn ask_one(&self, link: u64, what: What, limit: Duration) -> Option<SessionAnswer> {
-        let question = SessionQuestion {
+    pub async fn ask_one(&self, link: u64, what: What, limit: Duration) -> Option<AgentAnswer> {
+        let question = AgentRequest {
             what: Some(what),
-            ..SessionQuestion::default()
+            ..AgentRequest::default()
         };
         let asked = self.send(question, |number, _| number == link);
         gather(asked, limit).await.answers.pop()?.answer
     }
 
     /// Passes the request of the router on stream `own` to the others.
-    pub async fn relay(&self, own: u64, question: SessionQuestion) -> SessionAnswers {
+    pub async fn relay(&self, own: u64, question: AgentRequest) -> AgentAnswers {
         gather(self.ask_others(own, question), ANSWER_TIME_MAX).await
     }
 
     /// Sends a router's request to all other routers.
-    fn ask_others(&self, own: u64, question: SessionQuestion) -> Vec<PendingAnswer> {
+    fn ask_others(&self, own: u64, question: AgentRequest) -> Vec<PendingAnswer> {
         self.send(question, |number, _| number != own)
     }
 
     /// Sends a request to the wanted routers. A request about one session goes only to that session's router.
     fn send(
         &self,
-        question: SessionQuestion,
+        question: AgentRequest,
         is_wanted: impl Fn(u64, &str) -> bool,
     ) -> Vec<PendingAnswer> {
         let only = match &question.what {
@@ -161,9 +159,9 @@ impl Routers {
 }
 
 /// Collects the answers that arrive in time, up to the message size limit.
-async fn gather(asked: Vec<PendingAnswer>, limit: Duration) -> SessionAnswers {
+async fn gather(asked: Vec<PendingAnswer>, limit: Duration) -> AgentAnswers {
     let deadline = Instant::now() + limit;
-    let mut gathered = SessionAnswers::default();
+    let mut gathered = AgentAnswers::default();
     let mut room = ANSWERS_BYTES_MAX;
     for PendingAnswer {
         router,
@@ -204,8 +202,8 @@ mod tests {
 
     use super::*;
 
-    fn question(what: What) -> SessionQuestion {
-        SessionQuestion {
+    fn question(what: What) -> AgentRequest {
+        AgentRequest {
             id: 1,
             user: "app".to_owned(),
             is_administrator: false,
@@ -213,19 +211,19 @@ mod tests {
         }
     }
 
-    fn list() -> SessionQuestion {
+    fn list() -> AgentRequest {
         question(What::List(ListSessions { full: true }))
     }
 
     /// An answer with this many rows of one kilobyte each.
-    fn answer_of(kilobytes: usize) -> SessionAnswer {
+    fn answer_of(kilobytes: usize) -> AgentAnswer {
         let row = SessionRow {
             text: Some(vec![b'x'; 1 << 10]),
             ..SessionRow::default()
         };
-        SessionAnswer {
+        AgentAnswer {
             sessions: vec![row; kilobytes],
-            ..SessionAnswer::default()
+            ..AgentAnswer::default()
         }
     }
 
@@ -238,7 +236,7 @@ mod tests {
         drop(routers.join("gone".to_owned()));
         let asked = routers.ask_others(asking.number, list());
         assert_eq!(answering.requests.next().await, Some(list()));
-        answering.requests.answered(SessionAnswer {
+        answering.requests.answered(AgentAnswer {
             id: 1,
             ..answer_of(1)
         });

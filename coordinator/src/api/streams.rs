@@ -14,7 +14,7 @@ use vt_proto::{
     ids::TabletAlias,
     report::Report,
     topology::Endpoint,
-    wire::{SessionAnswer, SessionQuestion, session_question::What},
+    wire::{AgentAnswer, AgentRequest, agent_request::What},
 };
 
 use super::{
@@ -110,14 +110,14 @@ impl Streams {
     }
 
     /// Sends a request to the agent of one tablet, and waits for the answer. The agent's error becomes the status.
-    pub async fn ask(&self, alias: &TabletAlias, what: What) -> Result<SessionAnswer, Status> {
+    pub async fn ask(&self, alias: &TabletAlias, what: What) -> Result<AgentAnswer, Status> {
         let limit = match what {
             What::CheckWorkflow(_) => CHECK_TIMEOUT,
             _ => ANSWER_TIMEOUT,
         };
-        let request = SessionQuestion {
+        let request = AgentRequest {
             what: Some(what),
-            ..SessionQuestion::default()
+            ..AgentRequest::default()
         };
         let sent = self
             .lock()

@@ -17,8 +17,8 @@ use tonic::Status;
 use vt_coordinator_core::findings::{ClusterView, Host};
 use vt_proto::inspection::keyspace_of;
 use vt_proto::wire::{
-    ActivityView, BusySession, EndSession, Inspect, KeyspaceLoad, KillSessionRequest, LogFile,
-    RouterLoad, SessionAnswers, SessionFate, StatementKind, session_question::What,
+    ActivityView, AgentAnswers, BusySession, EndSession, Inspect, KeyspaceLoad, KillSessionRequest,
+    LogFile, RouterLoad, SessionFate, StatementKind, agent_request::What,
 };
 
 use super::{lock_graph, routers::Routers};
@@ -203,7 +203,7 @@ impl Survey {
 }
 
 /// Merges the answers of all routers.
-fn merged(answers: SessionAnswers) -> ActivityView {
+fn merged(answers: AgentAnswers) -> ActivityView {
     let mut view = ActivityView {
         silent: answers.silent,
         ..ActivityView::default()
@@ -290,7 +290,7 @@ fn by_keyspace(loads: Vec<KeyspaceLoad>, sessions: &[BusySession]) -> Vec<Keyspa
 
 #[cfg(test)]
 mod tests {
-    use vt_proto::wire::{Inspection, RouterAnswer, SessionAnswer};
+    use vt_proto::wire::{AgentAnswer, Inspection, RouterAnswer};
 
     use super::*;
 
@@ -298,9 +298,9 @@ mod tests {
         RouterAnswer {
             router: format!("zone1-{link}"),
             link,
-            answer: Some(SessionAnswer {
+            answer: Some(AgentAnswer {
                 inspection: inspection.map(Box::new),
-                ..SessionAnswer::default()
+                ..AgentAnswer::default()
             }),
         }
     }
@@ -337,13 +337,13 @@ mod tests {
             }],
             ..Inspection::default()
         });
-        let view = merged(SessionAnswers {
+        let view = merged(AgentAnswers {
             answers: vec![
                 told(1, busy(9, None)),
                 told(2, scattering),
                 told(3, busy(9, None)),
             ],
-            ..SessionAnswers::default()
+            ..AgentAnswers::default()
         });
         let kind = &view.statements[0];
         assert_eq!([kind.count, kind.shards(), kind.rows_shipped], [8, 38, 7]);
@@ -359,9 +359,9 @@ mod tests {
             told(3, None),
             told(4, without_router),
         ];
-        let view = merged(SessionAnswers {
+        let view = merged(AgentAnswers {
             answers,
-            ..SessionAnswers::default()
+            ..AgentAnswers::default()
         });
         let (load, kind) = (view.load.unwrap(), &view.statements[0]);
         assert_eq!(

@@ -10,7 +10,7 @@ use tokio::{
 use vt_coordinator_core::{Core, intent};
 use vt_proto::{
     ids::KeyspaceName,
-    wire::{DefinitionCheck, session_question::What},
+    wire::{DefinitionCheck, agent_request::What},
 };
 
 use super::{

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vt_coordinator_core::Core;
 use vt_proto::{
     ids::KeyspaceName,
-    wire::{Inspect, TableSize, TabletSchema, session_question::What},
+    wire::{Inspect, TableSize, TabletSchema, agent_request::What},
 };
 
 use super::routers::Routers;

@@ -74,7 +74,7 @@ fn replica_set(core: &Core, now: Now, set: &Versioned<ReplicaSet>) -> wire::Repl
     let tablets = core.state().tablets_of(&record.name);
     let follow = core.state().follows.get(&record.name).map(|it| &it.value);
     wire::ReplicaSetView {
-        in_the_way: follow.map_or(Vec::new(), |it| core.desk(now).in_the_way(it)),
+        in_the_way: follow.map_or(Vec::new(), |it| core.leader_view(now).in_the_way(it)),
         follow: follow.map(|it| it.clone().without_password().into()),
         replica_set: Some(record.clone().into()),
         revision: set.revision.0,

@@ -26,7 +26,7 @@ use vt_proto::{
     ids::{KeyspaceName, ReplicaSetName, TabletAlias},
     wire::{
         self, SchemaChangeMethod as Method, WorkflowAction as Action,
-        WorkflowCheckResult as Checked, session_question::What, start_workflow_request,
+        WorkflowCheckResult as Checked, agent_request::What, start_workflow_request,
         workflows_server,
     },
     workflow::{DUPLICATE_MARK, Kind, Phase, Workflow},

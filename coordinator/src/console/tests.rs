@@ -107,9 +107,9 @@ fn render_with(
             ..NodeStatus::default()
         },
     };
-    let stock = &|_: &_| Default::default();
+    let scan = &|_: &_| Default::default();
     let began = Instant::now();
-    let all = findings(sight, stock, None, &Default::default());
+    let all = findings(sight, scan, None, &Default::default());
     let found = &CurrentFindings::default().followed_by(all, sight.status);
     println!("{} findings in {:?}", found.findings.len(), began.elapsed());
     let history = &mut History::default();
@@ -130,7 +130,7 @@ fn render_with(
             history,
             activity,
             sizes: &Sizes::default(),
-            stock,
+            scan,
             visitor: visitor.clone(),
             request,
             request_id: String::new(),

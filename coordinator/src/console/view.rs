@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use maud::Markup;
-use vt_coordinator_core::{backup::Stocktaking, findings::ClusterView, log::state::State};
+use vt_coordinator_core::{backup::StoreScan, findings::ClusterView, log::state::State};
 use vt_proto::{
     ids::ReplicaSetName,
     text::duration_text,
@@ -47,7 +47,7 @@ pub struct View<'a> {
     pub activity: &'a ActivityView,
     /// The table sizes. Empty except on the page of a keyspace.
     pub sizes: &'a Sizes,
-    pub stock: &'a dyn Fn(&ReplicaSetName) -> Stocktaking,
+    pub scan: &'a dyn Fn(&ReplicaSetName) -> StoreScan,
     pub visitor: Visitor,
     pub request: &'a PageRequest,
     /// The request id for the page's form, so that a second click has no effect.

@@ -1,44 +1,44 @@
 //! Metrics of backups, by replica set. Only the leader has them.
 
 use prometheus_client::registry::Registry;
-use vt_coordinator_core::backup::{ALARMS, BackupContext, Stocktaking};
+use vt_coordinator_core::backup::{ALARMS, BackupContext, StoreScan};
 
 use super::gauges::{Gauges, register};
 
-type Measure = fn(&BackupContext<'_>, &Stocktaking) -> Option<f64>;
+type Measure = fn(&BackupContext<'_>, &StoreScan) -> Option<f64>;
 
 const MEASURES: [(&str, &str, Measure); 5] = [
     (
         "backup_verified_age_seconds",
         "Age of the newest backup that has passed a test restore",
-        |scene, _| {
+        |context, _| {
             Some(seconds(
-                scene
+                context
                     .now
                     .unix_ms
-                    .saturating_sub(scene.newest_proven()?.time_ms()),
+                    .saturating_sub(context.newest_proven()?.time_ms()),
             ))
         },
     ),
     (
         "backup_restore_seconds",
         "How long the test restore of that backup took",
-        |scene, _| Some(seconds(scene.newest_proven()?.proof.as_ref()?.took_ms)),
+        |context, _| Some(seconds(context.newest_proven()?.proof.as_ref()?.took_ms)),
     ),
     (
         "backup_data_bytes",
         "Size of that backup when it is restored",
-        |scene, _| Some(scene.newest_proven()?.copy.as_ref()?.bytes_data as f64),
+        |context, _| Some(context.newest_proven()?.copy.as_ref()?.bytes_data as f64),
     ),
     (
         "archive_lag_seconds",
         "Lag of the archive: the store has every transaction that is older than this",
-        |scene, stock| scene.archive_lag_ms(stock).map(seconds),
+        |context, scan| context.archive_lag_ms(scan).map(seconds),
     ),
     (
         "archive_gap_transactions",
         "Transactions after the newest backup that the archive lacks",
-        |_, stock| Some(stock.gap_transactions as f64),
+        |_, scan| Some(scan.gap_transactions as f64),
     ),
 ];
 
@@ -63,11 +63,11 @@ impl BackupMetrics {
         }
     }
 
-    pub fn observe(&self, scene: &BackupContext<'_>, stock: &Stocktaking) {
-        let set = ("replica_set", scene.set.name.to_string());
+    pub fn observe(&self, context: &BackupContext<'_>, scan: &StoreScan) {
+        let set = ("replica_set", context.set.name.to_string());
         let labels = vec![set.clone()];
         for (family, (_, _, measure)) in self.measured.iter().zip(MEASURES) {
-            match measure(scene, stock) {
+            match measure(context, scan) {
                 Some(value) => drop(family.get_or_create(&labels).set(value)),
                 None => drop(family.remove(&labels)),
             }
@@ -76,7 +76,7 @@ impl BackupMetrics {
             let labels = vec![set.clone(), ("alarm", code.to_owned())];
             self.alarms
                 .get_or_create(&labels)
-                .set(check(scene, stock).is_some().into());
+                .set(check(context, scan).is_some().into());
         }
     }
 

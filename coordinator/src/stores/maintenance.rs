@@ -57,23 +57,25 @@ impl Stores {
     }
 
     /// Compares the records with the store, finds the earliest restorable time, and deletes expired backups.
-    pub(super) async fn take_stock(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
+    pub(super) async fn scan_store(&self, set: &ReplicaSetName) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
-        let (store, shelves) = ledger.open().await?;
+        let (store, prefixes) = ledger.open().await?;
         let store = store.with_catalog(&self.catalog);
         let mut manifests = Vec::new();
-        for shelf in &shelves {
-            manifests.append(&mut store.backups(shelf).await?);
+        for prefix in &prefixes {
+            manifests.append(&mut store.backups(prefix).await?);
         }
-        let coverage = store.coverage(&ledger.shelf(ledger.policy.lineage)).await?;
+        let coverage = store
+            .coverage(&ledger.prefix(ledger.policy.lineage))
+            .await?;
         tracing::debug!(%set, requests = store.requests(), "scanned the backup store");
         let gap = manifests
             .last()
             .map_or(0, |it| coverage.gaps.subtract(&it.gtid_low).count());
         {
-            let mut stocks = self.stocks();
-            let stock = stocks.entry(set.clone()).or_default();
-            (stock.from_ms, stock.until_ms, stock.gap_transactions) =
+            let mut scans = self.scans();
+            let scan = scans.entry(set.clone()).or_default();
+            (scan.from_ms, scan.until_ms, scan.gap_transactions) =
                 (coverage.from_ms, coverage.until_ms, gap);
         }
         for backup in ledger.backups.iter().filter(|it| it.is_usable()) {
@@ -105,7 +107,7 @@ impl Stores {
             .filter(|it| it.state == BackupState::Deleting)
         {
             match store
-                .delete_backup(&ledger.shelf(backup.lineage), &backup.id)
+                .delete_backup(&ledger.prefix(backup.lineage), &backup.id)
                 .await
             {
                 // A locked object is tried again later.
@@ -141,11 +143,11 @@ impl Stores {
         sum: &mut TendStoreResponse,
     ) -> anyhow::Result<()> {
         let ledger = self.ledger(set).await?;
-        let (store, shelves) = ledger.open().await?;
+        let (store, prefixes) = ledger.open().await?;
         let store = store.with_catalog(&self.catalog);
         let mut problems = Vec::new();
-        for shelf in shelves {
-            let mut checked = store.check(&shelf, read_all, &Progress::default()).await?;
+        for prefix in prefixes {
+            let mut checked = store.check(&prefix, read_all, &Progress::default()).await?;
             checked.broken_backups.retain(|id| {
                 ledger
                     .backups
@@ -169,7 +171,7 @@ impl Stores {
         let damage = problems
             .first()
             .map(|it| format!("{it}; see `vtctl store check`"));
-        self.stocks().entry(set.clone()).or_default().damage = damage;
+        self.scans().entry(set.clone()).or_default().damage = damage;
         sum.problems
             .extend(problems.iter().map(|it| format!("{set}: {it}")));
         Ok(())
@@ -204,7 +206,7 @@ async fn sweep(
     dry_run: bool,
     sum: &mut TendStoreResponse,
 ) -> anyhow::Result<()> {
-    let (store, shelves) = ledger.open().await?;
+    let (store, prefixes) = ledger.open().await?;
     let store = store.with_catalog(catalog);
     let order = Collect {
         now_ms: node::now().unix_ms,
@@ -212,8 +214,8 @@ async fn sweep(
         log_from_ms: ledger.log_from_ms,
         dry_run,
     };
-    for shelf in shelves {
-        let collected = store.collect(&shelf, &order).await?;
+    for prefix in prefixes {
+        let collected = store.collect(&prefix, &order).await?;
         sum.objects += collected.deleted;
         sum.bytes += collected.bytes_deleted;
         sum.marked += collected.marked + collected.locked;
@@ -224,7 +226,7 @@ async fn sweep(
 fn present(manifest: Manifest) -> Finding {
     let Manifest {
         id,
-        shelf,
+        prefix,
         tablet,
         server_version,
         gtid_low: gtid,
@@ -245,7 +247,7 @@ fn present(manifest: Manifest) -> Finding {
     };
     Finding::Present {
         id,
-        lineage: shelf.lineage,
+        lineage: prefix.lineage,
         copy,
     }
 }

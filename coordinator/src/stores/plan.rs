@@ -10,7 +10,7 @@ use vt_proto::{
     ids::ReplicaSetName,
     wire,
 };
-use vt_store::{Moment, Plan, Shelf, Store, StoreError, Transaction};
+use vt_store::{Moment, Plan, Store, StoreError, StorePrefix, Transaction};
 
 use super::{
     Ledger,
@@ -73,18 +73,18 @@ impl Ledger {
             return Ok(None);
         };
         let (store, _) = self.open().await?;
-        let copy = store.manifest(&self.shelf(base.lineage), &base.id).await?;
+        let copy = store.manifest(&self.prefix(base.lineage), &base.id).await?;
         // A backup whose GTID position is known exactly needs no binary log.
         Ok((copy.gtid_low != copy.gtid_high).then_some((set, copy.gtid_high)))
     }
 
     /// Opens the store and returns the set's newest lineage. After a topology restore, the records may be older.
-    pub(super) async fn newest_shelf(&self) -> Result<(Store, Shelf), StoreError> {
-        let (store, mut shelves) = self.open().await?;
-        let shelf = shelves
+    pub(super) async fn newest_prefix(&self) -> Result<(Store, StorePrefix), StoreError> {
+        let (store, mut prefixes) = self.open().await?;
+        let prefix = prefixes
             .pop()
-            .unwrap_or_else(|| self.shelf(self.policy.lineage));
-        Ok((store, shelf))
+            .unwrap_or_else(|| self.prefix(self.policy.lineage));
+        Ok((store, prefix))
     }
 
     /// Drafts the restore of this replica set. `schemas` are those to restore, or empty for a whole server.
@@ -94,23 +94,23 @@ impl Ledger {
         backup: Option<&str>,
         schemas: &[String],
     ) -> anyhow::Result<Draft> {
-        let (store, shelf) = self.newest_shelf().await?;
+        let (store, prefix) = self.newest_prefix().await?;
         let moment = match aim {
             Aim::At(moment) => moment.clone(),
             Aim::Find(text) => {
-                let found = store.find_statement(&shelf, text, schemas, SEARCH_LIMIT);
+                let found = store.find_statement(&prefix, text, schemas, SEARCH_LIMIT);
                 let first = Box::pin(found).await?.with_context(|| {
-                    format!("the archive of {} has no statement with '{text}': only DDL can be found, so use --to for changed rows", shelf.set)
+                    format!("the archive of {} has no statement with '{text}': only DDL can be found, so use --to for changed rows", prefix.set)
                 })?;
                 Moment::Before(first.gtid)
             }
         };
-        let plan = self.plan_from(&store, &shelf, &moment, backup).await?;
+        let plan = self.plan_from(&store, &prefix, &moment, backup).await?;
         Ok(self.drafted(store, plan))
     }
 
     pub(super) fn drafted(&self, store: Store, plan: Plan) -> Draft {
-        let is_current = plan.shelf.lineage == self.policy.lineage;
+        let is_current = plan.prefix.lineage == self.policy.lineage;
         let fresh_us = if is_current { self.fresh_ms * 1000 } else { 0 };
         Draft {
             store,
@@ -122,13 +122,13 @@ impl Ledger {
     async fn plan_from(
         &self,
         store: &Store,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         moment: &Moment,
         backup: Option<&str>,
     ) -> Result<Plan, StoreError> {
         match backup {
-            Some(id) => store.plan(shelf, moment, Some(id)).await,
-            None => self.plan_with_usable(store, shelf, moment).await,
+            Some(id) => store.plan(prefix, moment, Some(id)).await,
+            None => self.plan_with_usable(store, prefix, moment).await,
         }
     }
 
@@ -143,7 +143,7 @@ impl Ledger {
     ) -> anyhow::Result<wire::RestorePlan> {
         if let Some(target) = adjustment.target {
             let adjusted = self
-                .plan_from(&store, &plan.shelf, &Moment::Set(target), backup)
+                .plan_from(&store, &plan.prefix, &Moment::Set(target), backup)
                 .await?;
             plan = Plan {
                 next: plan.next,
@@ -167,13 +167,13 @@ impl Ledger {
         let next_write =
             next_write.filter(|_| !matches!(aim, Aim::At(Moment::Before(_)) | Aim::Find(_)));
         let point = RestorePoint {
-            lineage: plan.shelf.lineage,
+            lineage: plan.prefix.lineage,
             backup: plan.base.id,
             gtid: plan.target,
             with_log: plan.exact,
         };
         Ok(wire::RestorePlan {
-            replica_set: plan.shelf.set,
+            replica_set: plan.prefix.set,
             point: Some(point.into()),
             backup_ms: plan.base.end_ms,
             bytes_data: plan.base.bytes_data,
@@ -190,10 +190,10 @@ impl Ledger {
     async fn plan_with_usable(
         &self,
         store: &Store,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         moment: &Moment,
     ) -> Result<Plan, StoreError> {
-        let plan = store.plan(shelf, moment, None).await?;
+        let plan = store.plan(prefix, moment, None).await?;
         let id = &plan.base.id;
         if !self.backups.iter().any(|it| {
             it.id == *id && matches!(it.state, BackupState::Damaged | BackupState::Deleting)
@@ -201,7 +201,7 @@ impl Ledger {
             return Ok(plan);
         }
         for older in self.backups.iter().rev().filter(|it| it.is_usable()) {
-            match store.plan(shelf, moment, Some(&older.id)).await {
+            match store.plan(prefix, moment, Some(&older.id)).await {
                 Err(StoreError::Unreachable(_)) => {}
                 outcome => return outcome,
             }

@@ -24,7 +24,7 @@ const AT_ONCE_MAX: usize = 2;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum StoreTask {
     Topology(StoreName),
-    Stock(ReplicaSetName),
+    Scan(ReplicaSetName),
     Sweep(ReplicaSetName),
 }
 
@@ -33,7 +33,7 @@ impl StoreTask {
     fn times(&self) -> (Duration, Duration, Duration) {
         match self {
             StoreTask::Topology(_) => (HOUR, MINUTE / 4, 5 * MINUTE),
-            StoreTask::Stock(_) => (10 * MINUTE, MINUTE / 4, 10 * MINUTE),
+            StoreTask::Scan(_) => (10 * MINUTE, MINUTE / 4, 10 * MINUTE),
             StoreTask::Sweep(_) => (12 * HOUR, 10 * MINUTE, 2 * HOUR),
         }
     }
@@ -41,7 +41,7 @@ impl StoreTask {
     async fn run(self, stores: Arc<Stores>) -> anyhow::Result<()> {
         match &self {
             StoreTask::Topology(name) => stores.save_topology(name).await,
-            StoreTask::Stock(set) => stores.take_stock(set).await,
+            StoreTask::Scan(set) => stores.scan_store(set).await,
             StoreTask::Sweep(set) => stores.collect_and_check(set).await,
         }
     }
@@ -75,7 +75,7 @@ pub async fn keep(stores: Arc<Stores>, metrics: Arc<Metrics>) {
         let revision = *stores.node.changes().newest().borrow();
         if !stores.node.status().borrow().is_leader {
             scheduler = Scheduler::default();
-            stores.stocks().clear();
+            stores.scans().clear();
             stores.catalog.clear();
             metrics.backups.clear();
         } else if scheduler.idle_at != Some(revision) {
@@ -93,9 +93,9 @@ impl Scheduler {
         let look = move |core: &Core, status: &NodeStatus| {
             let (state, mut sets) = (core.state(), Vec::new());
             for (set, policy) in &state.backup_policies {
-                if let Some(scene) = core.backups(set, status.now) {
-                    if !scene.is_deleted() {
-                        measured.backups.observe(&scene, &known.stock(set));
+                if let Some(context) = core.backups(set, status.now) {
+                    if !context.is_deleted() {
+                        measured.backups.observe(&context, &known.scan(set));
                     }
                     sets.push((set.clone(), policy.value.store.clone(), policy.revision));
                 }
@@ -120,15 +120,15 @@ impl Scheduler {
             .collect();
         for (set, store, revision) in sets {
             let problem = [
-                StoreTask::Stock(set.clone()),
+                StoreTask::Scan(set.clone()),
                 StoreTask::Topology(store),
                 StoreTask::Sweep(set.clone()),
             ]
             .iter()
             .find_map(|it| self.turns.get(it)?.problem.clone());
-            stores.stocks().entry(set.clone()).or_default().problem = problem;
+            stores.scans().entry(set.clone()).or_default().problem = problem;
             chores.extend([
-                (StoreTask::Stock(set.clone()), revision),
+                (StoreTask::Scan(set.clone()), revision),
                 (StoreTask::Sweep(set), Revision::ZERO),
             ]);
         }

@@ -97,7 +97,7 @@ impl Draft {
             let before = Moment::Before(gtids[cut.restored].clone());
             target = self
                 .store
-                .plan(&self.plan.shelf, &before, None)
+                .plan(&self.plan.prefix, &before, None)
                 .await?
                 .target;
             let ms = self
@@ -225,7 +225,7 @@ impl Search<'_> {
     async fn read(&mut self, window: (u64, u64)) -> anyhow::Result<Option<Reading>> {
         let (mut excerpts, mut may_have_marks) = (BySet::new(), false);
         for (set, draft) in &self.drafts {
-            let excerpt = Excerpt::find(&draft.store, &draft.plan.shelf, window).await?;
+            let excerpt = Excerpt::find(&draft.store, &draft.plan.prefix, window).await?;
             may_have_marks = may_have_marks || excerpt.has(&draft.store, may_be_mark).await?;
             excerpts.insert(set.clone(), excerpt);
         }
@@ -293,14 +293,14 @@ async fn related(ledger: Option<Ledger>, aim: &Aim, end_us: u64) -> anyhow::Resu
         Aim::At(time @ Moment::Time { .. }) => time.clone(),
         _ => Moment::Time { unix_us: end_us },
     };
-    let (store, shelf) = ledger.newest_shelf().await?;
-    let shelf = store.shelf_at(shelf, &at_time).await?;
+    let (store, prefix) = ledger.newest_prefix().await?;
+    let prefix = store.prefix_at(prefix, &at_time).await?;
     let moment = if matches!(aim, Aim::At(Moment::Latest)) {
         Moment::Latest
     } else {
         at_time
     };
-    let plan = store.plan(&shelf, &moment, None).await?;
+    let plan = store.plan(&prefix, &moment, None).await?;
     let draft = ledger.drafted(store, plan);
     // A stalled archive is an error, or it would move the other restores back to its end.
     let is_stuck = draft.plan.next.is_none()

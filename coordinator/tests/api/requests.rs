@@ -30,7 +30,7 @@ async fn agents_of_this_and_of_earlier_releases_answer_a_request() {
                 message = next().await;
             }
             let mut reply = AgentMessage::default();
-            let answer = |id| wire::SessionAnswer {
+            let answer = |id| wire::AgentAnswer {
                 id,
                 content: alias.into(),
                 ..Default::default()

@@ -4,8 +4,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use vt_proto::wire::{
-    record_key::Key, records_client::RecordsClient, router_link_client::RouterLinkClient,
-    router_message, router_order, session_question::What,
+    agent_request::What, record_key::Key, records_client::RecordsClient,
+    router_link_client::RouterLinkClient, router_message, router_order,
 };
 
 use super::*;
@@ -50,7 +50,7 @@ impl Router {
                         file_users: vec!["root".to_owned()],
                         ..Default::default()
                     };
-                    let answer = wire::SessionAnswer {
+                    let answer = wire::AgentAnswer {
                         id: it.id,
                         inspection: Some(Box::new(inspection)),
                         ..Default::default()
@@ -64,7 +64,7 @@ impl Router {
 
     /// Sends a request for `user`, claiming that it is an administrator. Returns the refusal.
     async fn ask(&mut self, user: &str, what: What) -> String {
-        let question = wire::SessionQuestion {
+        let question = wire::AgentRequest {
             id: 1,
             user: user.to_owned(),
             is_administrator: true,
@@ -171,7 +171,7 @@ async fn a_router_is_limited_to_its_users_rights_and_a_viewer_sees_no_user_name(
             let router_order::What::Question(relayed) = other.next().await else {
                 panic!("the other router was not asked");
             };
-            let answer = wire::SessionAnswer {
+            let answer = wire::AgentAnswer {
                 id: relayed.id,
                 ..Default::default()
             };

@@ -2,13 +2,13 @@
 //! kind of request needs nothing here.
 
 use crate::wire::{
-    ForgetLost, LegacyAnswer, LegacyRequest, ReadLost, SessionAnswer, SessionQuestion,
-    legacy_request::What as Legacy, session_question::What,
+    AgentAnswer, AgentRequest, ForgetLost, LegacyAnswer, LegacyRequest, ReadLost,
+    agent_request::What, legacy_request::What as Legacy,
 };
 
 impl LegacyRequest {
     /// None if earlier releases do not know this kind.
-    pub fn of(request: &SessionQuestion) -> Option<Self> {
+    pub fn of(request: &AgentRequest) -> Option<Self> {
         let (directory, what) = match request.what.clone()? {
             What::ReadLost(it) => (it.directory.clone(), Legacy::ReadLost(it)),
             What::ForgetLost(it) => (it.directory.clone(), Legacy::ForgetLost(it)),
@@ -26,7 +26,7 @@ impl LegacyRequest {
     }
 }
 
-impl From<LegacyRequest> for SessionQuestion {
+impl From<LegacyRequest> for AgentRequest {
     fn from(request: LegacyRequest) -> Self {
         let directory = request.directory;
         let what = request.what.map(|what| match what {
@@ -45,8 +45,8 @@ impl From<LegacyRequest> for SessionQuestion {
     }
 }
 
-impl From<SessionAnswer> for LegacyAnswer {
-    fn from(answer: SessionAnswer) -> Self {
+impl From<AgentAnswer> for LegacyAnswer {
+    fn from(answer: AgentAnswer) -> Self {
         Self {
             id: answer.id,
             error: answer.error,
@@ -59,7 +59,7 @@ impl From<SessionAnswer> for LegacyAnswer {
     }
 }
 
-impl From<LegacyAnswer> for SessionAnswer {
+impl From<LegacyAnswer> for AgentAnswer {
     fn from(answer: LegacyAnswer) -> Self {
         Self {
             id: answer.id,
@@ -87,14 +87,14 @@ mod tests {
         for kind in 3..=8 {
             let bytes = [0x22, 7, 0x08, 7, 0x12, 1, b'd', (kind << 3) | 2, 0];
             let message = CoordinatorMessage::decode(&bytes[..]).unwrap();
-            let request = SessionQuestion::from(message.legacy_request.unwrap());
+            let request = AgentRequest::from(message.legacy_request.unwrap());
             let sent = LegacyRequest::of(&request).unwrap();
             let start: &[u8] = match &request.what {
                 Some(What::ReadLost(_) | What::ForgetLost(_)) => &bytes[2..8],
                 _ => &[0x08, 7, (kind << 3) | 2],
             };
             assert!(sent.encode_to_vec().starts_with(start), "{sent:?}");
-            assert_eq!(SessionQuestion::from(sent), request);
+            assert_eq!(AgentRequest::from(sent), request);
         }
     }
 
@@ -109,7 +109,7 @@ mod tests {
             workflow_check: Some(Default::default()),
             dropped_schemas: Some(Default::default()),
         };
-        let converted = SessionAnswer::from(answer.clone());
+        let converted = AgentAnswer::from(answer.clone());
         assert_eq!(LegacyAnswer::from(converted), answer);
     }
 }

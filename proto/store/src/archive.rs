@@ -8,10 +8,10 @@ use vt_proto::gtid::GtidSet;
 use crate::{
     error::{Result, StoreError, unless_lost},
     history::{Break, Coverage, History, Stretch, common, counted},
+    prefix::{Manifest, READS_AT_ONCE, StorePrefix, epoch_of},
     progress::now_ms,
     sealed::encode,
     segment::{Head, Transaction},
-    shelf::{Manifest, READS_AT_ONCE, Shelf, epoch_of},
     store::Store,
 };
 
@@ -31,14 +31,14 @@ pub struct ArchiveEnd {
 impl Store {
     pub(crate) async fn stretches_of(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         stream: &str,
         problems: &mut Vec<String>,
     ) -> Result<Vec<Stretch>> {
         let Some(epoch) = epoch_of(stream) else {
             return Ok(Vec::new());
         };
-        let stream = shelf.name(&format!("log/{stream}"))?;
+        let stream = prefix.name(&format!("log/{stream}"))?;
         let mut listed: Vec<Stretch> = Vec::new();
         for (name, size) in self.objects.list(&stream).await? {
             match (name.parse::<u32>().map(u64::from), listed.last_mut()) {
@@ -88,56 +88,58 @@ impl Store {
     }
 
     /// Reads the backups and archive of this lineage, without those inherited from its ancestors.
-    pub(crate) async fn own_history(&self, shelf: &Shelf) -> Result<History> {
+    pub(crate) async fn own_history(&self, prefix: &StorePrefix) -> Result<History> {
         let read = |stream: String| async move {
             let mut problems = Vec::new();
             Ok::<_, StoreError>((
-                self.stretches_of(shelf, &stream, &mut problems).await?,
+                self.stretches_of(prefix, &stream, &mut problems).await?,
                 problems,
             ))
         };
         let (mut stretches, mut problems) = (Vec::new(), Vec::new());
-        let backups = self.readable_backups(shelf, &mut problems).await?;
-        let streams = self.objects.folders(&shelf.name("log")?).await?;
+        let backups = self.readable_backups(prefix, &mut problems).await?;
+        let streams = self.objects.folders(&prefix.name("log")?).await?;
         let mut reads = stream::iter(streams).map(read).buffered(READS_AT_ONCE);
         while let Some((found, lost)) = reads.try_next().await? {
             stretches.extend(found);
             problems.extend(lost);
         }
-        self.history_of(shelf, stretches, backups, problems).await
+        self.history_of(prefix, stretches, backups, problems).await
     }
 
     /// Like [`Self::own_history`], but its `Stretch`es do not list their segments. Also returns the number of segments.
-    pub(crate) async fn own_summary(&self, shelf: &Shelf) -> Result<(History, u64)> {
+    pub(crate) async fn own_summary(&self, prefix: &StorePrefix) -> Result<(History, u64)> {
         let (mut stretches, mut problems, mut segments) = (Vec::new(), Vec::new(), 0);
-        let backups = self.readable_backups(shelf, &mut problems).await?;
-        for summary in self.summaries(shelf).await? {
+        let backups = self.readable_backups(prefix, &mut problems).await?;
+        for summary in self.summaries(prefix).await? {
             stretches.extend_from_slice(&summary.stretches);
             problems.extend_from_slice(&summary.problems);
             segments += summary.segments;
         }
-        let history = self.history_of(shelf, stretches, backups, problems).await?;
+        let history = self
+            .history_of(prefix, stretches, backups, problems)
+            .await?;
         Ok((history, segments))
     }
 
     async fn history_of(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         stretches: Vec<Stretch>,
         backups: Vec<Manifest>,
         problems: Vec<String>,
     ) -> Result<History> {
-        let ends = self.epoch_ends(shelf).await?;
+        let ends = self.epoch_ends(prefix).await?;
         let mut history = History::new(stretches, backups, &ends);
-        history.breaks = self.breaks(shelf, &ends).await?;
+        history.breaks = self.breaks(prefix, &ends).await?;
         history.problems.extend(problems);
         Ok(history)
     }
 
     /// This lineage's ancestors, parent first, each with the most transactions that this one can inherit from it.
-    async fn ancestors(&self, shelf: &Shelf) -> Result<Vec<(Shelf, GtidSet)>> {
-        let mut ancestors: Vec<(Shelf, GtidSet)> = Vec::new();
-        let (mut child, mut seen) = (shelf.clone(), BTreeSet::from([shelf.clone()]));
+    async fn ancestors(&self, prefix: &StorePrefix) -> Result<Vec<(StorePrefix, GtidSet)>> {
+        let mut ancestors: Vec<(StorePrefix, GtidSet)> = Vec::new();
+        let (mut child, mut seen) = (prefix.clone(), BTreeSet::from([prefix.clone()]));
         while let Some(origin) = self.origin(&child).await?
             && seen.insert(origin.parent.clone())
         {
@@ -150,33 +152,38 @@ impl Store {
     }
 
     /// Reads the backups and archive of this lineage, including those inherited from its ancestors.
-    pub(crate) async fn history(&self, shelf: &Shelf) -> Result<History> {
-        let mut history = Box::pin(self.own_history(shelf)).await?;
-        for (ancestor, start) in self.ancestors(shelf).await? {
+    pub(crate) async fn history(&self, prefix: &StorePrefix) -> Result<History> {
+        let mut history = Box::pin(self.own_history(prefix)).await?;
+        for (ancestor, start) in self.ancestors(prefix).await? {
             history.inherit(Box::pin(self.own_history(&ancestor)).await?, &start);
         }
         Ok(history)
     }
 
     /// Like [`Self::history`], but its `Stretch`es do not list their segments.
-    pub(crate) async fn summary(&self, shelf: &Shelf) -> Result<History> {
-        let (mut history, _) = Box::pin(self.own_summary(shelf)).await?;
-        for (ancestor, start) in self.ancestors(shelf).await? {
+    pub(crate) async fn summary(&self, prefix: &StorePrefix) -> Result<History> {
+        let (mut history, _) = Box::pin(self.own_summary(prefix)).await?;
+        for (ancestor, start) in self.ancestors(prefix).await? {
             history.inherit(Box::pin(self.own_summary(&ancestor)).await?.0, &start);
         }
         Ok(history)
     }
 
-    pub async fn coverage(&self, shelf: &Shelf) -> Result<Coverage> {
-        Ok(self.summary(shelf).await?.coverage())
+    pub async fn coverage(&self, prefix: &StorePrefix) -> Result<Coverage> {
+        Ok(self.summary(prefix).await?.coverage())
     }
 
     /// Records that the primary has diverged from the archive, which ends at `position`. The next archiver resumes
     /// there, and a restore to a later time needs a later backup.
-    pub async fn note_break(&self, shelf: &Shelf, epoch: u64, position: GtidSet) -> Result<()> {
+    pub async fn note_break(
+        &self,
+        prefix: &StorePrefix,
+        epoch: u64,
+        position: GtidSet,
+    ) -> Result<()> {
         let time_ms = now_ms();
         self.put_head(
-            &break_name(shelf, time_ms)?,
+            &break_name(prefix, time_ms)?,
             encode(&Break {
                 epoch,
                 position,
@@ -186,10 +193,14 @@ impl Store {
         .await
     }
 
-    async fn breaks(&self, shelf: &Shelf, ends: &BTreeMap<u64, GtidSet>) -> Result<Vec<Break>> {
+    async fn breaks(
+        &self,
+        prefix: &StorePrefix,
+        ends: &BTreeMap<u64, GtidSet>,
+    ) -> Result<Vec<Break>> {
         let mut breaks = Vec::new();
-        for time_ms in self.numbers(&shelf.name("breaks")?).await? {
-            let found: Break = self.document(&break_name(shelf, time_ms)?).await?;
+        for time_ms in self.numbers(&prefix.name("breaks")?).await? {
+            let found: Break = self.document(&break_name(prefix, time_ms)?).await?;
             breaks.push(Break {
                 position: counted(&found.position, found.epoch, ends),
                 ..found
@@ -198,18 +209,18 @@ impl Store {
         Ok(breaks)
     }
 
-    pub async fn archive_end(&self, shelf: &Shelf) -> Result<ArchiveEnd> {
-        let ends = self.epoch_ends(shelf).await?;
+    pub async fn archive_end(&self, prefix: &StorePrefix) -> Result<ArchiveEnd> {
+        let ends = self.epoch_ends(prefix).await?;
         let mut newest = Vec::new();
         for stream in self
             .objects
-            .folders(&shelf.name("log")?)
+            .folders(&prefix.name("log")?)
             .await?
             .into_iter()
             .rev()
         {
             newest.extend(
-                self.stretches_of(shelf, &stream, &mut Vec::new())
+                self.stretches_of(prefix, &stream, &mut Vec::new())
                     .await?
                     .pop(),
             );
@@ -229,7 +240,7 @@ impl Store {
             let mut recent = index
                 .map(|(_, transactions)| transactions)
                 .unwrap_or_default();
-            let breaks = self.breaks(shelf, &ends).await?;
+            let breaks = self.breaks(prefix, &ends).await?;
             let trusted = breaks
                 .iter()
                 .fold(position.clone(), |rest, each| rest.subtract(&each.position));
@@ -239,10 +250,10 @@ impl Store {
                 recent,
             });
         }
-        let position = match self.origin(shelf).await? {
+        let position = match self.origin(prefix).await? {
             Some(origin) => Some(origin.start),
             None => self
-                .backups(shelf)
+                .backups(prefix)
                 .await?
                 .pop()
                 .map(|backup| counted(&backup.gtid_low, backup.epoch, &ends)),
@@ -281,6 +292,6 @@ impl Store {
     }
 }
 
-fn break_name(shelf: &Shelf, time_ms: u64) -> Result<String> {
-    shelf.name(&format!("breaks/{time_ms:020}"))
+fn break_name(prefix: &StorePrefix, time_ms: u64) -> Result<String> {
+    prefix.name(&format!("breaks/{time_ms:020}"))
 }

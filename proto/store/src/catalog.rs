@@ -13,7 +13,7 @@ use crate::{
     archive::NEWEST_STREAMS,
     error::{Result, StoreError},
     history::Stretch,
-    shelf::{Manifest, READS_AT_ONCE, Shelf},
+    prefix::{Manifest, READS_AT_ONCE, StorePrefix},
     store::Store,
 };
 
@@ -22,7 +22,7 @@ const STREAMS_IN_TURN: usize = 3;
 
 /// A cache of a store's contents. Clones share the same cache.
 #[derive(Clone, Debug, Default)]
-pub struct Catalog(Arc<Mutex<BTreeMap<Shelf, CachedListings>>>);
+pub struct Catalog(Arc<Mutex<BTreeMap<StorePrefix, CachedListings>>>);
 
 #[derive(Debug, Default)]
 struct CachedListings {
@@ -54,8 +54,8 @@ impl Catalog {
 
     /// Drops this replica set from the cache, so that the next poll reads all of it again.
     pub fn forget(&self, set: &str) {
-        let mut shelves = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shelves.retain(|shelf, _| shelf.set != set);
+        let mut prefixes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        prefixes.retain(|prefix, _| prefix.set != set);
     }
 }
 
@@ -102,17 +102,21 @@ impl Store {
         self
     }
 
-    fn known<T>(&self, shelf: &Shelf, work: impl FnOnce(&mut CachedListings) -> T) -> Option<T> {
+    fn known<T>(
+        &self,
+        prefix: &StorePrefix,
+        work: impl FnOnce(&mut CachedListings) -> T,
+    ) -> Option<T> {
         let catalog = self.catalog.as_ref()?;
-        let mut shelves = catalog.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(work(shelves.entry(shelf.clone()).or_default()))
+        let mut prefixes = catalog.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(work(prefixes.entry(prefix.clone()).or_default()))
     }
 
     /// The summary of each stream, oldest first.
-    pub(crate) async fn summaries(&self, shelf: &Shelf) -> Result<Vec<Arc<Summary>>> {
+    pub(crate) async fn summaries(&self, prefix: &StorePrefix) -> Result<Vec<Arc<Summary>>> {
         let began = Instant::now();
-        let names = self.objects.folders(&shelf.name("log")?).await?;
-        let remembered = self.known(shelf, |known| {
+        let names = self.objects.folders(&prefix.name("log")?).await?;
+        let remembered = self.known(prefix, |known| {
             known
                 .streams
                 .retain(|it, _| names.binary_search(it).is_ok());
@@ -120,22 +124,22 @@ impl Store {
         });
         let mut streams = remembered.unwrap_or_default();
         let wanted = due(&names, &streams);
-        Box::pin(self.summarise(shelf, wanted, &mut streams)).await?;
+        Box::pin(self.summarise(prefix, wanted, &mut streams)).await?;
         let wanted = beside_gaps(&streams, began);
-        Box::pin(self.summarise(shelf, wanted, &mut streams)).await?;
+        Box::pin(self.summarise(prefix, wanted, &mut streams)).await?;
         Ok(streams.into_values().collect())
     }
 
     /// Summarizes these streams. Each is cached immediately, so that a first poll that times out still makes progress.
     async fn summarise(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         names: BTreeSet<String>,
         streams: &mut Streams,
     ) -> Result<()> {
         let read = |name: String| async move {
             let (listed, mut problems, mut segments) = (Instant::now(), Vec::new(), 0);
-            let mut stretches = Box::pin(self.stretches_of(shelf, &name, &mut problems)).await?;
+            let mut stretches = Box::pin(self.stretches_of(prefix, &name, &mut problems)).await?;
             for stretch in &mut stretches {
                 segments += stretch.sizes.len() as u64;
                 stretch.sizes = vec![stretch.sizes.iter().sum::<u64>()];
@@ -151,22 +155,24 @@ impl Store {
         };
         let mut reads = stream::iter(names).map(read).buffered(READS_AT_ONCE);
         while let Some((name, summary)) = reads.try_next().await? {
-            self.known(shelf, |it| it.streams.insert(name.clone(), summary.clone()));
+            self.known(prefix, |it| {
+                it.streams.insert(name.clone(), summary.clone())
+            });
             streams.insert(name, summary);
         }
         Ok(())
     }
 
     /// Call this after deleting `object`. If it was a segment, its stream will be listed again.
-    pub(crate) fn forget_stream_of(&self, shelf: &Shelf, object: &str) {
+    pub(crate) fn forget_stream_of(&self, prefix: &StorePrefix, object: &str) {
         if let Some(stream) = object.rsplit('/').nth(1) {
-            self.known(shelf, |it| it.streams.remove(stream));
+            self.known(prefix, |it| it.streams.remove(stream));
         }
     }
 
     /// Forgets the manifests that are no longer `listed` with the same size.
-    pub(crate) fn keep_manifests(&self, shelf: &Shelf, listed: &BTreeMap<String, u64>) {
-        self.known(shelf, |known| {
+    pub(crate) fn keep_manifests(&self, prefix: &StorePrefix, listed: &BTreeMap<String, u64>) {
+        self.known(prefix, |known| {
             known
                 .manifests
                 .retain(|id, it| listed.get(id) == Some(&it.0));
@@ -176,17 +182,17 @@ impl Store {
     /// A manifest never changes, so it is read once. [`Store::check`] reads it again.
     pub(crate) async fn listed_manifest(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         id: &str,
         size: u64,
     ) -> Result<Manifest> {
-        let remembered = self.known(shelf, |it| it.manifests.get(id).cloned());
+        let remembered = self.known(prefix, |it| it.manifests.get(id).cloned());
         if let Some((_, manifest)) = remembered.flatten() {
             return Ok(manifest);
         }
-        let manifest = self.manifest(shelf, id).await?;
+        let manifest = self.manifest(prefix, id).await?;
         let entry = (size, manifest.clone());
-        self.known(shelf, |it| it.manifests.insert(id.to_owned(), entry));
+        self.known(prefix, |it| it.manifests.insert(id.to_owned(), entry));
         Ok(manifest)
     }
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     error::{Result, StoreError, unless_lost},
     map::PackName,
+    prefix::StorePrefix,
     progress::Progress,
-    shelf::Shelf,
     store::Store,
 };
 
@@ -29,13 +29,13 @@ impl Store {
     /// Checks that every object exists with its full length. With `read_all`, also verifies every byte.
     pub async fn check(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         read_all: bool,
         progress: &Progress,
     ) -> Result<Checked> {
         let mut checked = Checked::default();
-        Box::pin(self.check_packs(shelf, read_all, progress, &mut checked)).await?;
-        let archive = Box::pin(self.check_archive(shelf, read_all, progress, &mut checked)).await;
+        Box::pin(self.check_packs(prefix, read_all, progress, &mut checked)).await?;
+        let archive = Box::pin(self.check_archive(prefix, read_all, progress, &mut checked)).await;
         unless_lost(archive, &mut checked.problems)?;
         for list in [&mut checked.problems, &mut checked.broken_backups] {
             list.sort();
@@ -49,13 +49,13 @@ impl Store {
     }
 
     /// The ids of the backups to check, including those of which only the page map is left.
-    async fn ids_to_check(&self, shelf: &Shelf) -> Result<BTreeSet<String>> {
-        let maps = self.objects.list(&shelf.name("maps")?).await?;
-        let mut ids = BTreeSet::from_iter(self.backup_ids(shelf).await?);
+    async fn ids_to_check(&self, prefix: &StorePrefix) -> Result<BTreeSet<String>> {
+        let maps = self.objects.list(&prefix.name("maps")?).await?;
+        let mut ids = BTreeSet::from_iter(self.backup_ids(prefix).await?);
         ids.extend(
             maps.keys()
                 .filter_map(|name| Some(name.rsplit_once('-')?.0.to_owned()))
-                .filter(|id| shelf.manifest_name(id).is_ok()),
+                .filter(|id| prefix.manifest_name(id).is_ok()),
         );
         Ok(ids)
     }
@@ -63,30 +63,30 @@ impl Store {
     /// Checks one backup at a time, so that memory use does not grow with their number. A shared pack is checked once.
     async fn check_packs(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         read_all: bool,
         progress: &Progress,
         checked: &mut Checked,
     ) -> Result<()> {
-        let ids = self.ids_to_check(shelf).await?;
+        let ids = self.ids_to_check(prefix).await?;
         let (present, damaged) = (
-            &self.objects.list(&shelf.name("packs")?).await?,
-            &self.damaged_packs(shelf).await?,
+            &self.objects.list(&prefix.name("packs")?).await?,
+            &self.damaged_packs(prefix).await?,
         );
         progress.begin("checking backups", present.values().sum());
         let check = |pack: PackName| async move {
             let (size, is_noted) = (present.get(&pack.id).copied(), damaged.contains(&pack.id));
-            let outcome = Box::pin(self.check_pack(shelf, &pack, size, is_noted, read_all)).await;
+            let outcome = Box::pin(self.check_pack(prefix, &pack, size, is_noted, read_all)).await;
             (outcome, pack)
         };
         let mut is_whole: BTreeMap<String, bool> = BTreeMap::new();
         for id in ids {
             checked.objects += 2;
-            let read = Box::pin(async { self.packs_of(&self.manifest(shelf, &id).await?).await });
+            let read = Box::pin(async { self.packs_of(&self.manifest(prefix, &id).await?).await });
             let read = read.await;
             // Reading every byte takes hours, and a backup may have expired since the listing.
             let is_lost = read.as_ref().is_err_and(StoreError::is_loss);
-            if is_lost && !Box::pin(self.ids_to_check(shelf)).await?.contains(&id) {
+            if is_lost && !Box::pin(self.ids_to_check(prefix)).await?.contains(&id) {
                 continue;
             }
             let Some(mut packs) = unless_lost(read, &mut checked.problems)? else {
@@ -114,13 +114,13 @@ impl Store {
     /// Checks one pack. `size` is from the store's listing, and `is_noted` means that it was marked as damaged earlier.
     async fn check_pack(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         pack: &PackName,
         size: Option<u64>,
         is_noted: bool,
         read_all: bool,
     ) -> Result<()> {
-        let (name, slots) = (shelf.pack_name(&pack.id)?, pack.slots);
+        let (name, slots) = (prefix.pack_name(&pack.id)?, pack.slots);
         match size {
             None => Err(StoreError::Missing(name)),
             Some(size) if size != pack.bytes || (!read_all && is_noted) => {
@@ -128,13 +128,13 @@ impl Store {
             }
             Some(_) if !read_all => Ok(()),
             Some(_) => {
-                self.read_pack(shelf, &pack.id, move |mut pack| {
+                self.read_pack(prefix, &pack.id, move |mut pack| {
                     (0..slots).try_for_each(|slot| pack.page(slot).map(drop))
                 })
                 .await?;
                 if is_noted {
                     // The pack is intact again, so remove its damage note, unless the credentials may not delete.
-                    let note = shelf.name(&format!("damaged/{}", pack.id))?;
+                    let note = prefix.name(&format!("damaged/{}", pack.id))?;
                     let _ = self.objects.delete(&note).await;
                 }
                 Ok(())
@@ -144,13 +144,13 @@ impl Store {
 
     async fn check_archive(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         read_all: bool,
         progress: &Progress,
         checked: &mut Checked,
     ) -> Result<()> {
-        self.origin(shelf).await?;
-        let (history, segments) = Box::pin(self.own_summary(shelf)).await?;
+        self.origin(prefix).await?;
+        let (history, segments) = Box::pin(self.own_summary(prefix)).await?;
         let coverage = history.coverage();
         let since_newest = history
             .backups
@@ -172,7 +172,7 @@ impl Store {
         if !read_all {
             return Ok(());
         }
-        for stretch in Box::pin(self.own_history(shelf)).await?.stretches {
+        for stretch in Box::pin(self.own_history(prefix)).await?.stretches {
             let reads = stream::iter(stretch.first..=stretch.last())
                 .map(|number| self.segment(stretch.name(number)));
             let mut reads = reads

@@ -11,9 +11,9 @@ use crate::{
     error::{Result, StoreError, unless_lost},
     history::{common, counted},
     pack::pack_time,
+    prefix::{READS_AT_ONCE, StorePrefix},
     sealed::encode,
     segment::Head,
-    shelf::{READS_AT_ONCE, Shelf},
     store::Store,
 };
 
@@ -47,27 +47,28 @@ type Marks = BTreeMap<String, u64>;
 /// Names of objects, with their sizes.
 type Unneeded = Vec<(String, u64)>;
 
-fn marks_name(shelf: &Shelf, number: u64) -> Result<String> {
-    shelf.name(&format!("marks/{number:020}"))
+fn marks_name(prefix: &StorePrefix, number: u64) -> Result<String> {
+    prefix.name(&format!("marks/{number:020}"))
 }
 
 impl Store {
     /// Reads the newest deletion marks. If they are lost, the grace period simply starts again.
-    pub(crate) async fn marks(&self, shelf: &Shelf) -> Result<Marks> {
-        let Some(newest) = self.numbers(&shelf.name("marks")?).await?.pop() else {
+    pub(crate) async fn marks(&self, prefix: &StorePrefix) -> Result<Marks> {
+        let Some(newest) = self.numbers(&prefix.name("marks")?).await?.pop() else {
             return Ok(Marks::new());
         };
         Ok(unless_lost(
-            self.document(&marks_name(shelf, newest)?).await,
+            self.document(&marks_name(prefix, newest)?).await,
             &mut Vec::new(),
         )?
         .unwrap_or_default())
     }
 
-    pub async fn collect(&self, shelf: &Shelf, order: &Collect) -> Result<Collected> {
-        let before = self.marks(shelf).await?;
-        let (mut unneeded, broken) = Box::pin(self.unneeded_packs(shelf)).await?;
-        unneeded.extend(Box::pin(self.unneeded_segments(shelf, order.log_from_ms, &broken)).await?);
+    pub async fn collect(&self, prefix: &StorePrefix, order: &Collect) -> Result<Collected> {
+        let before = self.marks(prefix).await?;
+        let (mut unneeded, broken) = Box::pin(self.unneeded_packs(prefix)).await?;
+        unneeded
+            .extend(Box::pin(self.unneeded_segments(prefix, order.log_from_ms, &broken)).await?);
         let (mut marks, mut collected) = (Marks::new(), Collected::default());
         let mut due = Vec::new();
         for (name, bytes) in unneeded {
@@ -88,7 +89,7 @@ impl Store {
         let mut deletions = stream::iter(due).map(delete).buffered(READS_AT_ONCE);
         while let Some((is_gone, name, bytes, since)) = deletions.try_next().await? {
             if is_gone {
-                self.forget_stream_of(shelf, &name);
+                self.forget_stream_of(prefix, &name);
                 collected.deleted += 1;
                 collected.bytes_deleted += bytes;
             } else {
@@ -97,12 +98,12 @@ impl Store {
             }
         }
         if !order.dry_run && marks != before {
-            let older = self.numbers(&shelf.name("marks")?).await?;
+            let older = self.numbers(&prefix.name("marks")?).await?;
             let next = older.last().map_or(1, |number| number.saturating_add(1));
-            self.put_head(&marks_name(shelf, next)?, encode(&marks))
+            self.put_head(&marks_name(prefix, next)?, encode(&marks))
                 .await?;
             for number in older {
-                self.delete_unless_locked(&marks_name(shelf, number)?)
+                self.delete_unless_locked(&marks_name(prefix, number)?)
                     .await?;
             }
         }
@@ -118,18 +119,18 @@ impl Store {
 
     /// Returns the unneeded packs, and the ids of backups whose manifest or map is lost. Every pack that such a backup
     /// may use is kept, because the lost object may be put back.
-    async fn unneeded_packs(&self, shelf: &Shelf) -> Result<(Unneeded, Vec<String>)> {
-        let mut packs = self.objects.list(&shelf.name("packs")?).await?;
+    async fn unneeded_packs(&self, prefix: &StorePrefix) -> Result<(Unneeded, Vec<String>)> {
+        let mut packs = self.objects.list(&prefix.name("packs")?).await?;
         packs.retain(|id, _| pack_time(id).is_some());
         let mut others = BTreeMap::new();
         for folder in ["maps", "packlists"] {
-            for (id, bytes) in self.objects.list(&shelf.name(folder)?).await? {
-                others.insert(shelf.name(&format!("{folder}/{id}"))?, bytes);
+            for (id, bytes) in self.objects.list(&prefix.name(folder)?).await? {
+                others.insert(prefix.name(&format!("{folder}/{id}"))?, bytes);
             }
         }
         let mut broken = Vec::new();
-        for id in self.backup_ids(shelf).await? {
-            let Some(manifest) = unless_lost(self.manifest(shelf, &id).await, &mut Vec::new())?
+        for id in self.backup_ids(prefix).await? {
+            let Some(manifest) = unless_lost(self.manifest(prefix, &id).await, &mut Vec::new())?
             else {
                 packs.clear();
                 others.clear();
@@ -151,18 +152,18 @@ impl Store {
         }
         let mut unneeded = Vec::from_iter(others);
         for (id, bytes) in packs {
-            unneeded.push((shelf.pack_name(&id)?, bytes));
+            unneeded.push((prefix.pack_name(&id)?, bytes));
         }
         Ok((unneeded, broken))
     }
 
     async fn unneeded_segments(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         from_ms: u64,
         broken: &[String],
     ) -> Result<Unneeded> {
-        let mut history = self.summary(shelf).await?;
+        let mut history = self.summary(prefix).await?;
         // Ignore broken backups: restoring to their times needs the previous backup and the log from there on.
         history.backups.retain(|it| !broken.contains(&it.id));
         // The newest backup before `from_ms` covers the start of the window. The log of the two newest is always kept,
@@ -187,7 +188,7 @@ impl Store {
                 .is_some_and(|all| !all.contains(&common(before, after)))
         };
         // Only streams that begin before those backups can have unneeded segments.
-        let (own, mut streams) = (shelf.name("log/")?, BTreeSet::new());
+        let (own, mut streams) = (prefix.name("log/")?, BTreeSet::new());
         for stretch in &history.stretches {
             if let Some(stream) = stretch.stream.strip_prefix(own.as_str())
                 && !follows_copy(&stretch.before, &stretch.after)
@@ -198,9 +199,9 @@ impl Store {
         let mut stretches = Vec::new();
         for stream in streams {
             let mut lost = Vec::new();
-            stretches.extend(Box::pin(self.stretches_of(shelf, &stream, &mut lost)).await?);
+            stretches.extend(Box::pin(self.stretches_of(prefix, &stream, &mut lost)).await?);
         }
-        let ends = self.epoch_ends(shelf).await?;
+        let ends = self.epoch_ends(prefix).await?;
         let (archived, mut unneeded) = (history.archived(), Vec::new());
         for mut stretch in stretches {
             stretch.after = counted(&stretch.after, stretch.epoch, &ends);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use vt_proto::gtid::GtidSet;
 
-use crate::{gtid_text, segment::segment_name, shelf::Manifest};
+use crate::{gtid_text, prefix::Manifest, segment::segment_name};
 
 /// A gapless range of segments of one stream. It holds the transactions `after` minus `before`.
 #[derive(Clone, Debug, Default)]

@@ -16,10 +16,10 @@ mod objects;
 mod pack;
 mod pack_list;
 mod plan;
+mod prefix;
 mod progress;
 mod sealed;
 mod segment;
-mod shelf;
 mod store;
 
 pub use archive::ArchiveEnd;
@@ -35,9 +35,9 @@ pub use map::{Map, MappedFile, PackName, PageSlot, Run};
 pub use objects::{Object, blocking};
 pub use pack::{Pack, Packer};
 pub use plan::{Excerpt, Moment, Plan};
+pub use prefix::{Manifest, StorePrefix};
 pub use progress::{Progress, ProgressReport, now_ms};
 pub use segment::{Entry, Segment, SegmentWriter, Transaction};
-pub use shelf::{Manifest, Shelf};
 pub use store::Store;
 
 #[cfg(test)]

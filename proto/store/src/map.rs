@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     error::{Result, StoreError},
     objects::blocking,
+    prefix::{Manifest, StorePrefix},
     sealed::encode,
-    shelf::{Manifest, Shelf},
     store::Store,
 };
 
@@ -144,13 +144,13 @@ impl Store {
     }
 
     /// Fails unless every pack of the map exists with its full length. No pack is read.
-    pub async fn require_packs(&self, shelf: &Shelf, map: &Map) -> Result<()> {
-        let present = self.objects.list(&shelf.name("packs")?).await?;
+    pub async fn require_packs(&self, prefix: &StorePrefix, map: &Map) -> Result<()> {
+        let present = self.objects.list(&prefix.name("packs")?).await?;
         for pack in &map.packs {
             match present.get(&pack.id) {
                 Some(bytes) if *bytes == pack.bytes => {}
-                Some(_) => return Err(StoreError::Damaged(shelf.pack_name(&pack.id)?)),
-                None => return Err(StoreError::Missing(shelf.pack_name(&pack.id)?)),
+                Some(_) => return Err(StoreError::Damaged(prefix.pack_name(&pack.id)?)),
+                None => return Err(StoreError::Missing(prefix.pack_name(&pack.id)?)),
             }
         }
         Ok(())
@@ -158,7 +158,7 @@ impl Store {
 
     /// Completes a backup whose packs are stored: writes the map, its list of packs, and finally the manifest.
     pub async fn finish_backup(&self, manifest: &Manifest, map: Map) -> Result<()> {
-        self.require_packs(&manifest.shelf, &map).await?;
+        self.require_packs(&manifest.prefix, &map).await?;
         let packs = map.is_sound().then(|| map.packs.clone());
         let (name, head) = (manifest.map_name()?, blocking(move || encode(&map)).await);
         let written = Box::pin(self.put_sealed(&name, head)).await?;
@@ -167,7 +167,7 @@ impl Store {
             Box::pin(self.put_pack_list(manifest, hash, packs)).await?;
         }
         self.put_head(
-            &manifest.shelf.manifest_name(&manifest.id)?,
+            &manifest.prefix.manifest_name(&manifest.id)?,
             encode(manifest),
         )
         .await

@@ -10,9 +10,9 @@ use crate::{
     error::{Result, StoreError, unless_lost},
     map::{Map, MappedFile, PackName, PageSlot},
     objects::{Object, blocking},
+    prefix::{READS_AT_ONCE, StorePrefix},
     progress::now_ms,
     sealed::{Cipher, Seal},
-    shelf::{READS_AT_ONCE, Shelf},
     store::Store,
 };
 
@@ -48,7 +48,7 @@ pub(crate) fn pack_time(id: &str) -> Option<u64> {
         .ok()
 }
 
-impl Shelf {
+impl StorePrefix {
     pub(crate) fn pack_name(&self, id: &str) -> Result<String> {
         self.name(&format!("packs/{id}"))
     }
@@ -229,11 +229,11 @@ impl Pack {
 
 impl Store {
     /// Creates a packer that reuses the pages of the tablet's last backup, and of any interrupted attempts since.
-    pub async fn packer(&self, shelf: &Shelf, tablet: &str) -> Result<Packer> {
+    pub async fn packer(&self, prefix: &StorePrefix, tablet: &str) -> Result<Packer> {
         let read = |(id, bytes): (String, u64)| async move {
-            Ok((self.head(&shelf.pack_name(&id)?).await?, id, bytes))
+            Ok((self.head(&prefix.pack_name(&id)?).await?, id, bytes))
         };
-        let mut heads = stream::iter(self.reusable_packs(shelf, tablet).await?)
+        let mut heads = stream::iter(self.reusable_packs(prefix, tablet).await?)
             .map(read)
             .buffered(READS_AT_ONCE);
         let (mut known, mut packs) = (Vec::new(), Vec::new());
@@ -267,7 +267,7 @@ impl Store {
             thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, 8));
         Ok(Packer {
             cipher: self.cipher.clone(),
-            folder: shelf.name("packs")?,
+            folder: prefix.name("packs")?,
             known,
             packs,
             open: None,
@@ -278,8 +278,12 @@ impl Store {
         })
     }
 
-    async fn reusable_packs(&self, shelf: &Shelf, tablet: &str) -> Result<Vec<(String, u64)>> {
-        let backups = self.backups(shelf).await?;
+    async fn reusable_packs(
+        &self,
+        prefix: &StorePrefix,
+        tablet: &str,
+    ) -> Result<Vec<(String, u64)>> {
+        let backups = self.backups(prefix).await?;
         let previous = backups
             .iter()
             .rfind(|backup| backup.tablet == tablet)
@@ -301,21 +305,21 @@ impl Store {
             }
         }
         let newest = backups.last().map(|backup| backup.end_ms);
-        let (marks, damaged) = (self.marks(shelf).await?, self.damaged_packs(shelf).await?);
+        let (marks, damaged) = (self.marks(prefix).await?, self.damaged_packs(prefix).await?);
         let mut packs = Vec::new();
-        for (id, bytes) in self.objects.list(&shelf.name("packs")?).await? {
+        for (id, bytes) in self.objects.list(&prefix.name("packs")?).await? {
             let wanted = alive.contains(&id) || pack_time(&id) > newest;
-            if wanted && !damaged.contains(&id) && !marks.contains_key(&shelf.pack_name(&id)?) {
+            if wanted && !damaged.contains(&id) && !marks.contains_key(&prefix.pack_name(&id)?) {
                 packs.push((id, bytes));
             }
         }
         Ok(packs)
     }
 
-    pub(crate) async fn damaged_packs(&self, shelf: &Shelf) -> Result<BTreeSet<String>> {
+    pub(crate) async fn damaged_packs(&self, prefix: &StorePrefix) -> Result<BTreeSet<String>> {
         Ok(self
             .objects
-            .list(&shelf.name("damaged")?)
+            .list(&prefix.name("damaged")?)
             .await?
             .into_keys()
             .collect())
@@ -325,11 +329,11 @@ impl Store {
     /// backup reuses the pack.
     pub async fn read_pack<T: Send + 'static>(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         id: &str,
         read: impl FnOnce(Pack) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (name, cipher) = (shelf.pack_name(id)?, self.cipher.clone());
+        let (name, cipher) = (prefix.pack_name(id)?, self.cipher.clone());
         let bytes = self.objects.get(&name).await?;
         let outcome = blocking(move || {
             let opened = cipher.open(&name, &bytes)?;
@@ -344,7 +348,7 @@ impl Store {
         .await;
         if matches!(outcome, Err(StoreError::Damaged(_)))
             && let Err(error) = self
-                .put_head(&shelf.name(&format!("damaged/{id}"))?, Vec::new())
+                .put_head(&prefix.name(&format!("damaged/{id}"))?, Vec::new())
                 .await
         {
             tracing::warn!(pack = id, %error, "cannot mark the pack as damaged in the store");

@@ -9,8 +9,8 @@ use crate::{
     error::{Result, unless_lost},
     map::{PackName, is_below_data_dir},
     objects::blocking,
+    prefix::Manifest,
     sealed::{Opened, encode},
-    shelf::Manifest,
     store::Store,
 };
 

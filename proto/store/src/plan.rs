@@ -17,9 +17,9 @@ use crate::{
     gtid_text,
     history::{History, Leg, Stretch, common},
     map::Map,
+    prefix::{Manifest, StorePrefix},
     progress::now_ms,
     segment::Transaction,
-    shelf::{Manifest, Shelf},
     store::Store,
 };
 
@@ -46,7 +46,8 @@ pub enum Moment {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// The lineage that contains the target moment.
-    pub shelf: Shelf,
+    #[serde(rename = "shelf")]
+    pub prefix: StorePrefix,
     pub base: Manifest,
     #[serde(with = "gtid_text")]
     pub target: GtidSet,
@@ -90,43 +91,48 @@ fn time(unix_ms: u64) -> String {
 impl Store {
     /// Plans a restore to `moment`, from the named backup or the newest intact one. A moment before an earlier restore
     /// is looked up in the parent lineage.
-    pub async fn plan(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
-        let (mut shelf, mut seen, mut refusal) = (shelf.clone(), BTreeSet::new(), None);
-        while seen.insert(shelf.clone()) {
-            let origin = self.origin(&shelf).await?;
+    pub async fn plan(
+        &self,
+        prefix: &StorePrefix,
+        moment: &Moment,
+        backup: Option<&str>,
+    ) -> Result<Plan> {
+        let (mut prefix, mut seen, mut refusal) = (prefix.clone(), BTreeSet::new(), None);
+        while seen.insert(prefix.clone()) {
+            let origin = self.origin(&prefix).await?;
             let earlier = matches!((moment, &origin), (Moment::Time { unix_us }, Some(origin)) if unix_us / 1000 < origin.time_ms);
             if !earlier {
                 let named = matches!(moment, Moment::Set(_) | Moment::Before(_))
                     || (*moment == Moment::Backup && backup.is_some());
-                match Box::pin(self.plan_in(&shelf, moment, backup)).await {
+                match Box::pin(self.plan_in(&prefix, moment, backup)).await {
                     Err(StoreError::Unreachable(text)) if named => refusal = refusal.or(Some(text)),
                     other => return other,
                 }
             }
-            shelf = origin.map_or(shelf, |origin| origin.parent);
+            prefix = origin.map_or(prefix, |origin| origin.parent);
         }
         unreachable(
             refusal.unwrap_or("no lineage of the replica set covers that point in time".into()),
         )
     }
 
-    /// The lineage that contains a point in time: `shelf` or one of its ancestors.
-    pub async fn shelf_at(&self, mut shelf: Shelf, moment: &Moment) -> Result<Shelf> {
-        while let Some(origin) = self.origin(&shelf).await?
-            && origin.parent < shelf
+    /// The lineage that contains a point in time: `prefix` or one of its ancestors.
+    pub async fn prefix_at(&self, mut prefix: StorePrefix, moment: &Moment) -> Result<StorePrefix> {
+        while let Some(origin) = self.origin(&prefix).await?
+            && origin.parent < prefix
             && matches!(moment, Moment::Time { unix_us } if unix_us / 1000 < origin.time_ms)
         {
-            shelf = origin.parent;
+            prefix = origin.parent;
         }
-        Ok(shelf)
+        Ok(prefix)
     }
 
     /// The segments of a replica set's newest lineage that a reader at `have` needs in order to get `wanted`.
     pub async fn legs(&self, set: &str, have: &GtidSet, wanted: &GtidSet) -> Result<Vec<Leg>> {
-        let Some(shelf) = self.shelves_of(set).await?.into_iter().max() else {
+        let Some(prefix) = self.prefixes_of(set).await?.into_iter().max() else {
             return unreachable(format!("the store has no archive of replica set {set}"));
         };
-        let (history, target) = (self.history(&shelf).await?, have.union(wanted));
+        let (history, target) = (self.history(&prefix).await?, have.union(wanted));
         let mut breaks = history.breaks.iter().map(|it| &it.position);
         if let Some(end) = breaks.find(|it| !common(it, wanted).is_empty()) {
             return unreachable(format!(
@@ -145,15 +151,20 @@ impl Store {
         Ok(plan.legs)
     }
 
-    async fn plan_in(&self, shelf: &Shelf, moment: &Moment, backup: Option<&str>) -> Result<Plan> {
-        let mut history = self.history(shelf).await?;
+    async fn plan_in(
+        &self,
+        prefix: &StorePrefix,
+        moment: &Moment,
+        backup: Option<&str>,
+    ) -> Result<Plan> {
+        let mut history = self.history(prefix).await?;
         let mut plan = Plan {
-            shelf: shelf.clone(),
+            prefix: prefix.clone(),
             exact: true,
             notes: history.problems.clone(),
             ..Plan::default()
         };
-        narrow(&mut history, shelf, backup)?;
+        narrow(&mut history, prefix, backup)?;
         let oldest = time(history.backups[0].end_ms);
         self.aim(&mut history, moment, &mut plan).await?;
         // Prefer an exact plan. The base backup alone is enough if the archive has nothing newer.
@@ -219,11 +230,11 @@ impl Store {
             packs: Box::pin(self.packs_of(base)).await?,
             files: Vec::new(),
         };
-        let damaged = self.damaged_packs(&base.shelf).await?;
+        let damaged = self.damaged_packs(&base.prefix).await?;
         if !named && let Some(pack) = map.packs.iter().find(|pack| damaged.contains(&pack.id)) {
-            return Err(StoreError::Damaged(base.shelf.pack_name(&pack.id)?));
+            return Err(StoreError::Damaged(base.prefix.pack_name(&pack.id)?));
         }
-        self.require_packs(&base.shelf, &map).await
+        self.require_packs(&base.prefix, &map).await
     }
 
     /// Sets the plan's target.
@@ -377,7 +388,7 @@ fn aim_at_latest(history: &History, plan: &mut Plan) {
 }
 
 /// Keeps only the backups that the restore may use, and fails if none is left.
-fn narrow(history: &mut History, shelf: &Shelf, backup: Option<&str>) -> Result<()> {
+fn narrow(history: &mut History, prefix: &StorePrefix, backup: Option<&str>) -> Result<()> {
     let wanted = |id: &str| backup.is_none_or(|named| named == id);
     history.backups.retain(|base| wanted(&base.id));
     if !history.backups.is_empty() {
@@ -389,9 +400,9 @@ fn narrow(history: &mut History, shelf: &Shelf, backup: Option<&str>) -> Result<
         }
         (None, Some(id)) => format!(
             "the store has no backup {id} of replica set {}: see `vtctl backup list`",
-            shelf.set
+            prefix.set
         ),
-        (None, None) => format!("the store has no backup of replica set {}", shelf.set),
+        (None, None) => format!("the store has no backup of replica set {}", prefix.set),
     };
     unreachable([&[refusal], &history.problems[..]].concat().join("; "))
 }

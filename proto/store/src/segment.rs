@@ -11,9 +11,9 @@ use crate::{
     error::Result,
     gtid_text,
     objects::{Object, blocking},
+    prefix::StorePrefix,
     progress::now_ms,
     sealed::{Cipher, Opened, compress, encode, head_end},
-    shelf::Shelf,
     store::Store,
 };
 
@@ -168,13 +168,13 @@ impl Store {
     /// Creates a writer for a new stream that starts after `position`.
     pub fn segment_writer(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         epoch: u64,
         position: &GtidSet,
     ) -> Result<SegmentWriter> {
         Ok(SegmentWriter {
             cipher: self.cipher.clone(),
-            prefix: shelf.name(&format!("log/{epoch:020}"))?,
+            prefix: prefix.name(&format!("log/{epoch:020}"))?,
             stream: String::new(),
             number: 0,
             begun: position.clone(),

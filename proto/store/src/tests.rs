@@ -44,14 +44,14 @@ fn code<T>(outcome: Result<T>) -> &'static str {
     outcome.err().map_or("ok", |error| error.code())
 }
 
-struct Bed {
+struct Testbed {
     folder: TempDir,
     config: StoreConfig,
     store: Store,
-    shelf: Shelf,
+    prefix: StorePrefix,
 }
 
-impl Bed {
+impl Testbed {
     async fn new() -> Self {
         Self::with(|_| {}).await
     }
@@ -70,7 +70,7 @@ impl Bed {
             store: Store::create(&config, CLUSTER).await.unwrap(),
             folder,
             config,
-            shelf: Shelf {
+            prefix: StorePrefix {
                 set: "main".into(),
                 lineage: 0,
             },
@@ -91,7 +91,7 @@ impl Bed {
     fn manifest(&self, second: u64, gtid: &str) -> Manifest {
         Manifest {
             id: format!("at{second}"),
-            shelf: self.shelf.clone(),
+            prefix: self.prefix.clone(),
             epoch: 1,
             gtid_low: set(gtid),
             gtid_high: set(gtid),
@@ -101,7 +101,7 @@ impl Bed {
     }
 
     async fn pack(&self, bytes: &[u8]) -> (Map, u64) {
-        let mut packer = self.store.packer(&self.shelf, "").await.unwrap();
+        let mut packer = self.store.packer(&self.prefix, "").await.unwrap();
         let places = packer.add(bytes, PAGE);
         let map = packer.finish(vec![MappedFile::new(
             "d/t.ibd".into(),
@@ -129,7 +129,7 @@ impl Bed {
         let map = self.store.map(manifest).await?;
         let mut bytes = vec![0; map.files[0].size as usize];
         for (pack, runs) in map.packs.iter().zip(map.by_pack()) {
-            let mut pack = self.store.read_pack(&self.shelf, &pack.id, Ok).await?;
+            let mut pack = self.store.read_pack(&self.prefix, &pack.id, Ok).await?;
             for (_, run) in runs {
                 for (slot, page) in (run.slot..run.slot + run.count)
                     .zip(bytes[run.page as usize * PAGE..].chunks_mut(PAGE))
@@ -151,7 +151,7 @@ impl Bed {
     ) -> Vec<String> {
         let mut writer = self
             .store
-            .segment_writer(&self.shelf, epoch, &set(before))
+            .segment_writer(&self.prefix, epoch, &set(before))
             .unwrap();
         let entry = |number: &u64| {
             let time_us = (number + if source == "B" { 100 } else { 0 }) * 1_000_000;
@@ -182,7 +182,7 @@ impl Bed {
 
     /// Plans a restore, and asserts that the plan's segments lead to its target in commit order.
     async fn plan(&self, moment: Moment) -> Result<Plan> {
-        let plan = self.store.plan(&self.shelf, &moment, None).await?;
+        let plan = self.store.plan(&self.prefix, &moment, None).await?;
         let (mut have, mut time_us) = (plan.base.gtid_low.clone(), 0);
         for leg in &plan.legs {
             for name in leg.segments() {
@@ -203,7 +203,7 @@ impl Bed {
 
     async fn check(&self, read_all: bool) -> Checked {
         self.store
-            .check(&self.shelf, read_all, &Progress::default())
+            .check(&self.prefix, read_all, &Progress::default())
             .await
             .unwrap()
     }
@@ -212,7 +212,7 @@ impl Bed {
     async fn collect(&self, now_ms: u64, log_from_second: u64) -> Result<Collected> {
         self.store
             .collect(
-                &self.shelf,
+                &self.prefix,
                 &Collect {
                     now_ms,
                     grace_ms: 10,

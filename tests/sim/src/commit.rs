@@ -21,7 +21,7 @@ mod server;
 mod snapshot;
 mod world;
 
-use crate::stories::{RunOptions, RunResult, Simulation};
+use crate::runs::{RunOptions, RunResult, Simulation};
 
 /// A rule that the models break on purpose, to show that a check notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum Sabotage {
 pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
-    telling: RunOptions,
+    run_options: RunOptions,
 }
 
 /// Counts of the notable events in a run.
@@ -56,7 +56,7 @@ impl Plan {
         Self {
             seed,
             sabotage,
-            telling: RunOptions::default(),
+            run_options: RunOptions::default(),
         }
     }
 }
@@ -64,8 +64,8 @@ impl Plan {
 impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut RunOptions {
-        &mut self.telling
+    fn run_options(&mut self) -> &mut RunOptions {
+        &mut self.run_options
     }
 
     fn run(&self) -> RunResult<Seen> {

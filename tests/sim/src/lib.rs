@@ -7,5 +7,5 @@ pub mod failover;
 pub mod group;
 pub mod random;
 pub mod report;
-pub mod stories;
+pub mod runs;
 pub mod workflow;

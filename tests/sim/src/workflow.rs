@@ -26,7 +26,7 @@ mod moves;
 mod server;
 mod world;
 
-use crate::stories::{RunOptions, RunResult, Simulation};
+use crate::runs::{RunOptions, RunResult, Simulation};
 
 /// The workflow of a run, and the keyspace that it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub struct Plan {
     /// None: the seed chooses a schema change or a first sharding.
     pub scenario: Option<Scenario>,
     pub sabotage: Option<Sabotage>,
-    telling: RunOptions,
+    run_options: RunOptions,
 }
 
 /// Counts of the notable events in a run.
@@ -98,7 +98,7 @@ impl Plan {
             seed,
             scenario: None,
             sabotage: None,
-            telling: RunOptions::default(),
+            run_options: RunOptions::default(),
         }
     }
 
@@ -120,8 +120,8 @@ impl Plan {
 impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut RunOptions {
-        &mut self.telling
+    fn run_options(&mut self) -> &mut RunOptions {
+        &mut self.run_options
     }
 
     fn run(&self) -> RunResult<Seen> {

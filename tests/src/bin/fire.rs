@@ -6,8 +6,8 @@ use std::{env, process::ExitCode};
 
 use anyhow::Context;
 use vt_tests::{
-    bed::{leftovers, namespaces, programs},
-    fire::inside::{self, Settings},
+    coordinator_faults::inside::{self, Settings},
+    testbed::{leftovers, namespaces, programs},
 };
 
 /// The program under test.

@@ -6,9 +6,9 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    bed::{Bed, PATIENCE},
     fault::Fault,
     matrix,
+    testbed::{PATIENCE, Testbed},
     timeline::Phase,
     trial::{self, TrialResult},
 };
@@ -102,16 +102,21 @@ impl Timings {
 }
 
 /// Runs `trials` trials of an event, and appends the result to `file`. Returns whether all of them passed.
-pub async fn run(bed: &mut Bed, name: &str, trials: usize, file: &Path) -> anyhow::Result<bool> {
+pub async fn run(
+    testbed: &mut Testbed,
+    name: &str,
+    trials: usize,
+    file: &Path,
+) -> anyhow::Result<bool> {
     let mut rows = ROWS.iter().filter(|row| row.name == name);
     let row = rows.next().context("a row of that name")?;
     let mut outcomes = Vec::new();
     let mut failed = 0;
     for number in 1..=trials {
         if row.fault.ends_mysqld() {
-            bed.forget_ends().await?;
+            testbed.forget_ends().await?;
         }
-        match trial::play(bed, row.fault).await {
+        match trial::play(testbed, row.fault).await {
             Ok(outcome) => {
                 println!("{} {number}: {outcome}", row.name);
                 failed += usize::from(outcome.gap.is_none());
@@ -120,7 +125,7 @@ pub async fn run(bed: &mut Bed, name: &str, trials: usize, file: &Path) -> anyho
             Err(error) => {
                 println!("FOUND: {} {number}: {error:#}", row.name);
                 failed += 1;
-                bed.heal(PATIENCE).await?;
+                testbed.heal(PATIENCE).await?;
             }
         }
     }

@@ -13,8 +13,8 @@ use sha1::Digest;
 
 use super::{FRONT, HOSTS, Set, alias};
 use crate::{
-    bed::network::{self, GRPC_PORT, HTTP_PORT},
     cluster::login::Login,
+    testbed::network::{self, GRPC_PORT, HTTP_PORT},
 };
 use vt_kit::mysqld::template_dir;
 

@@ -17,8 +17,8 @@ use nix::{
     unistd::Pid,
 };
 
-use super::{FRONT, HOSTS, bed::EVERYTHING, files::Files};
-use crate::bed::{disk::Disk, network};
+use super::{FRONT, HOSTS, files::Files, testbed::EVERYTHING};
+use crate::testbed::{disk::Disk, network};
 
 /// The size in bytes of a mysqld's filesystem: enough for a small server and a run's binary logs.
 const DISK_SIZE: u64 = 2 * 1024 * 1024 * 1024;

@@ -14,12 +14,12 @@ use tokio::task::JoinSet;
 
 use super::{
     FRONT, HOSTS, KEYSPACE, REPLICA_SET, Set, alias, backups,
-    bed::{Bed, EVERYTHING, PATIENCE, primary},
     files::MYSQLD_PORT,
     prepared::Prepared,
     step::{Load, ScenarioStep, Who},
+    testbed::{EVERYTHING, PATIENCE, Testbed, primary},
 };
-use crate::bed::{
+use crate::testbed::{
     network::{self, GRPC_PORT},
     shell::run_with,
 };
@@ -39,7 +39,7 @@ const SESSION_PAUSE: Duration = Duration::from_millis(20);
 
 /// The test cluster, with the state of the scenario that is running on it.
 pub struct Stage<'a> {
-    pub bed: &'a mut Bed,
+    pub testbed: &'a mut Testbed,
     /// The host that was primary.
     primary: usize,
     /// How the last switchover ended.
@@ -51,9 +51,9 @@ pub struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(bed: &'a mut Bed, primary: usize) -> Self {
+    pub fn new(testbed: &'a mut Testbed, primary: usize) -> Self {
         Self {
-            bed,
+            testbed,
             primary,
             switchover: None,
             prepared: None,
@@ -73,10 +73,10 @@ impl<'a> Stage<'a> {
             Who::Replicas => vec![next(1), next(2)],
             Who::All => (0..HOSTS).collect(),
             Who::Front => vec![FRONT],
-            Who::Donor => vec![backups::donor(self.bed).await?],
-            Who::Leader => vec![self.bed.leader().await?],
-            Who::SecondSetPrimary => vec![primary(&self.bed.show(Set::Second).await?)?],
-            Who::Present => vec![primary(&self.bed.replica_set().await?)?],
+            Who::Donor => vec![backups::donor(self.testbed).await?],
+            Who::Leader => vec![self.testbed.leader().await?],
+            Who::SecondSetPrimary => vec![primary(&self.testbed.show(Set::Second).await?)?],
+            Who::Present => vec![primary(&self.testbed.replica_set().await?)?],
         })
     }
 
@@ -105,17 +105,20 @@ impl<'a> Stage<'a> {
                 return self.pairs(from, to, cut).await;
             }
             ScenarioStep::Lose(percent) => return network::lose(percent),
-            ScenarioStep::HealNetwork => return network::heal(self.bed.hosts.len()),
+            ScenarioStep::HealNetwork => return network::heal(self.testbed.hosts.len()),
             ScenarioStep::Pause(pause_ms) => {
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 return Ok(());
             }
             ScenarioStep::RefuseSchema(text) => {
                 let words = ["schema", "apply", "--keyspace", KEYSPACE, "--sql", text];
-                ensure!(self.bed.vtctl(&words).await.is_err(), "it was carried out");
+                ensure!(
+                    self.testbed.vtctl(&words).await.is_err(),
+                    "it was carried out"
+                );
                 return Ok(());
             }
-            ScenarioStep::BeginBackup => return backups::begin(self.bed).await,
+            ScenarioStep::BeginBackup => return backups::begin(self.testbed).await,
             ScenarioStep::Switchover(who) => return self.switch_over(who).await,
             ScenarioStep::SwitchoverWhenFit(who) => return self.switchover_when_fit(who).await,
             ScenarioStep::BeginSwitchover(who) => {
@@ -128,7 +131,7 @@ impl<'a> Stage<'a> {
                     &to,
                     "--no-wait",
                 ];
-                return self.bed.vtctl(&words).await.map(drop);
+                return self.testbed.vtctl(&words).await.map(drop);
             }
             ScenarioStep::Repeat(times, steps) => {
                 for step in (0..times).flat_map(|_| steps) {
@@ -140,7 +143,7 @@ impl<'a> Stage<'a> {
                 for _ in 0..times {
                     Box::pin(self.inject(ScenarioStep::Isolate(who))).await?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
-                    network::heal(self.bed.hosts.len())?;
+                    network::heal(self.testbed.hosts.len())?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
                 }
                 return Ok(());
@@ -171,7 +174,7 @@ impl<'a> Stage<'a> {
     }
 
     async fn inject_at(&mut self, step: ScenarioStep, number: usize) -> anyhow::Result<()> {
-        let host = &mut self.bed.hosts[number];
+        let host = &mut self.testbed.hosts[number];
         if matches!(step, ScenarioStep::Fill(_) | ScenarioStep::Freeze(_)) {
             let disk = host.disk()?;
             // On a frozen disk this step would hang, and on a broken one it would have no effect.
@@ -183,7 +186,7 @@ impl<'a> Stage<'a> {
         match step {
             ScenarioStep::Signal(_, programs, signal) => host.signal(programs, signal),
             ScenarioStep::Start(_) => host.start(),
-            ScenarioStep::Isolate(_) => network::isolate(number, self.bed.hosts.len()),
+            ScenarioStep::Isolate(_) => network::isolate(number, self.testbed.hosts.len()),
             ScenarioStep::Freeze(_) => host.disk()?.freeze(),
             ScenarioStep::Thaw(_) => host.disk()?.thaw(),
             ScenarioStep::Fill(_) => host.disk()?.fill(),
@@ -202,7 +205,7 @@ impl<'a> Stage<'a> {
                 self.hold_as_client(number, statements).await
             }
             ScenarioStep::Begin(_, statements) => {
-                let options = self.bed.files.admin(number);
+                let options = self.testbed.files.admin(number);
                 self.tasks.spawn(async move {
                     if let Ok(mut session) = Conn::new(options).await {
                         for statement in statements {
@@ -213,7 +216,7 @@ impl<'a> Stage<'a> {
                 Ok(())
             }
             ScenarioStep::BeginAsRoot(_, statement) => {
-                let mut client = self.bed.files.root(number)?;
+                let mut client = self.testbed.files.root(number)?;
                 client.args(["--execute", statement]);
                 self.children.push(client.spawn()?);
                 Ok(())
@@ -221,12 +224,12 @@ impl<'a> Stage<'a> {
             ScenarioStep::Load(_, load) => self.load(number, load),
             ScenarioStep::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
             ScenarioStep::Prepare(_) => {
-                let login = self.bed.files.mysqld(number);
+                let login = self.testbed.files.mysqld(number);
                 self.prepared.insert(Prepared::random()).begin(&login).await
             }
             ScenarioStep::CommitPrepared(_) => {
                 let prepared = self.prepared.as_mut().context("nothing is prepared")?;
-                prepared.commit(self.bed.files.mysqld(number));
+                prepared.commit(self.testbed.files.mysqld(number));
                 Ok(())
             }
             _ => bail!("{step:?} is done to no host"),
@@ -235,26 +238,26 @@ impl<'a> Stage<'a> {
 
     /// Simulates a power loss: the host stops instantly, and restarts with a new boot id.
     fn lose_power(&mut self, number: usize) -> anyhow::Result<()> {
-        let host = &mut self.bed.hosts[number];
+        let host = &mut self.testbed.hosts[number];
         host.signal(EVERYTHING, Signal::SIGKILL)?;
         host.disk()?.forget()?;
         host.start_over()?;
-        let file = self.bed.files.directory.join("boot_id");
+        let file = self.testbed.files.directory.join("boot_id");
         let id = format!("{:032x}", rand::random::<u128>());
         let parts = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]];
         fs::write(&file, parts.join("-") + "\n")?;
         let arguments = ["--bind".as_ref(), file.as_os_str(), BOOT_ID.as_ref()];
         run_with("mount", arguments)?;
-        self.bed.hosts[number].start()
+        self.testbed.hosts[number].start()
     }
 
     /// Opens a session on a host's mysqld, runs these statements, and returns the session.
     pub async fn sql(&self, host: usize, statements: &[&str]) -> anyhow::Result<Conn> {
-        session_after(self.bed.files.admin(host), statements).await
+        session_after(self.testbed.files.admin(host), statements).await
     }
 
     async fn hold_as_client(&mut self, host: usize, statements: &[&str]) -> anyhow::Result<()> {
-        let options = self.bed.files.mysqld(host).options(None);
+        let options = self.testbed.files.mysqld(host).options(None);
         self.held.push(session_after(options, statements).await?);
         Ok(())
     }
@@ -277,7 +280,7 @@ impl<'a> Stage<'a> {
 
     /// Starts `count` sessions that each run `statement`, and reconnect whenever they end.
     fn sessions(&mut self, host: usize, count: usize, statement: &'static str) {
-        let login = self.bed.files.mysqld(host);
+        let login = self.testbed.files.mysqld(host);
         for _ in 0..count {
             let login = login.clone();
             self.tasks.spawn(async move {
@@ -291,7 +294,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Ends the scenario's own tasks, sessions and processes. [`Bed::heal`] repairs the rest.
+    /// Ends the scenario's own tasks, sessions and processes. [`Testbed::heal`] repairs the rest.
     pub async fn clear(&mut self) -> anyhow::Result<()> {
         self.tasks.shutdown().await;
         self.held.clear();
@@ -305,7 +308,7 @@ impl<'a> Stage<'a> {
     async fn switch_over(&mut self, who: Who) -> anyhow::Result<()> {
         let to = alias(self.host(who).await?);
         let words = ["replica-set", "switchover", REPLICA_SET, "--to", &to];
-        self.switchover = Some(self.bed.vtctl(&words).await);
+        self.switchover = Some(self.testbed.vtctl(&words).await);
         Ok(())
     }
 

@@ -9,8 +9,8 @@ use anyhow::ensure;
 
 use super::{
     FRONT, KEYSPACE,
-    bed::{Bed, Event, PATIENCE, primary},
     fault::Fault,
+    testbed::{Event, PATIENCE, Testbed, primary},
     timeline::Phase,
 };
 use crate::cluster::{data, view::ReplicaSet, writer::Writers};
@@ -59,13 +59,13 @@ impl fmt::Display for TrialResult {
 }
 
 /// Injects the fault once into a healthy cluster. Fails if a write is lost or the cluster does not recover.
-pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
-    let before = bed.wait_until_whole(PATIENCE).await?;
+pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialResult> {
+    let before = testbed.wait_until_whole(PATIENCE).await?;
     let host = primary(&before)?;
-    bed.lead(fault.leader(host)).await?;
-    let seen = bed.events_after(0).await?;
+    testbed.lead(fault.leader(host)).await?;
+    let seen = testbed.events_after(0).await?;
     let seen = seen.iter().map(|event| event.sequence).max().unwrap_or(0);
-    let writers = Writers::start_anew(&[bed.files.router(FRONT)], KEYSPACE, WRITERS).await?;
+    let writers = Writers::start_anew(&[testbed.files.router(FRONT)], KEYSPACE, WRITERS).await?;
     let went_on = writers.go_on(WRITES_BETWEEN, PATIENCE).await;
     ensure!(
         went_on,
@@ -74,10 +74,10 @@ pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
     );
 
     let began = Instant::now();
-    fault.inject(bed, host).await?;
+    fault.inject(testbed, host).await?;
     let served = if fault.moves_primary() {
         let serves = |set: &ReplicaSet| set.epoch > before.epoch && set.serving;
-        let waited = bed.wait("a primary of a later epoch", FAILOVER_LIMIT, serves);
+        let waited = testbed.wait("a primary of a later epoch", FAILOVER_LIMIT, serves);
         waited.await.is_ok()
     } else {
         tokio::time::sleep(UNDISTURBED).await;
@@ -91,7 +91,7 @@ pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
     } else {
         Instant::now()
     };
-    bed.heal(PATIENCE).await?;
+    testbed.heal(PATIENCE).await?;
     let whole = healed.elapsed();
     ensure!(
         writers.go_on(WRITES_BETWEEN, PATIENCE).await,
@@ -99,9 +99,9 @@ pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
         writers.so_far().errors
     );
     let ledger = writers.finish().await;
-    data::check_tablets(&bed.tablets(), KEYSPACE, &ledger).await?;
+    data::check_tablets(&testbed.tablets(), KEYSPACE, &ledger).await?;
     let phases = match fault.moves_primary() {
-        true => bed.why().await?.phases(gap_end),
+        true => testbed.why().await?.phases(gap_end),
         false => Vec::new(),
     };
     Ok(TrialResult {
@@ -111,7 +111,7 @@ pub async fn play(bed: &mut Bed, fault: Fault) -> anyhow::Result<TrialResult> {
         acknowledged: ledger.acknowledged.len(),
         unknown: ledger.unknown.len(),
         refused: ledger.refused,
-        events: bed.events_after(seen).await?,
+        events: testbed.events_after(seen).await?,
         errors: ledger.errors,
     })
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mysql_async::prelude::Queryable;
 use vt_sim::check::one_writer::{self, Write};
 
-use super::{KEYSPACE, bed::Bed, reader::STRANGERS};
+use super::{KEYSPACE, reader::STRANGERS, testbed::Testbed};
 use crate::cluster::{
     data,
     login::Login,
@@ -28,11 +28,11 @@ pub struct Promises {
 
 /// Returns one sentence for each violation, or an error if the checks cannot be run.
 pub async fn check(
-    bed: &Bed,
+    testbed: &Testbed,
     promises: &Promises,
     after: &ReplicaSet,
 ) -> anyhow::Result<Vec<String>> {
-    let tablets = bed.tablets();
+    let tablets = testbed.tablets();
     let holdings = data::wait_until_equal(&tablets, KEYSPACE).await?;
     let open: Vec<_> = holdings.iter().filter(|(_, it)| it.is_open).collect();
     let mut wrong = Vec::new();

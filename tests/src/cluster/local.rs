@@ -30,7 +30,7 @@ use super::{
     login::Login,
     view::{Cluster, Overview},
 };
-use crate::bed::{disk::Disk, shell::run_with};
+use crate::testbed::{disk::Disk, shell::run_with};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout of `local up`, which initializes three data directories and waits for a healthy replica set.

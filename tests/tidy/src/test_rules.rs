@@ -21,7 +21,7 @@ const FIXTURES: &[(&str, &[&str], &str)] = &[
         // These files wait for a timer or for a message, and do not poll.
         &[
             "agent/router/src/",
-            "agent/backup/tests/mysqld/bed.rs",
+            "agent/backup/tests/mysqld/testbed.rs",
             "coordinator/tests/api.rs",
         ],
         "vt_kit::eventually",

@@ -127,7 +127,7 @@ impl<'a> Follower<'a> {
                 Err(error @ BackupError::Diverged(_)) => {
                     let position = self.end.position.take().unwrap_or_default();
                     self.store
-                        .note_break(&self.order.shelf, self.order.epoch, position)
+                        .note_break(&self.order.prefix, self.order.epoch, position)
                         .await?;
                     return Err(error);
                 }
@@ -192,7 +192,7 @@ impl<'a> Follower<'a> {
         let stream = within(SILENCE_MAX, request).await?;
         let writer = self
             .store
-            .segment_writer(&self.order.shelf, self.order.epoch, position)?;
+            .segment_writer(&self.order.prefix, self.order.epoch, position)?;
         let dump = Dump {
             reader: StreamReader::default(),
             writer,

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use vt_backup::{Archive, Beside};
 use vt_store::{Moment, Progress};
 
-use crate::bed::{Bed, PATIENCE, Running, mysqld};
+use crate::testbed::{PATIENCE, Running, Testbed, mysqld};
 
 const TABLES: &str = r#"CREATE DATABASE d; USE d; CREATE TABLE log (id INT AUTO_INCREMENT PRIMARY KEY, what VARCHAR(20), filler LONGBLOB); CREATE TABLE parent (id INT PRIMARY KEY); INSERT INTO parent VALUES (1); CREATE TABLE `ord``ers` (
     id INT AUTO_INCREMENT PRIMARY KEY, parent INT, f FLOAT, g DOUBLE, n DECIMAL(40, 10), b BIT(64), e ENUM('2', '1'), s SET('a', 'b'), y YEAR,
@@ -22,34 +22,41 @@ fn write(what: &str) -> String {
 
 #[tokio::test]
 async fn point_in_time_restores_work_after_archiver_restarts_a_store_outage_and_a_failover() {
-    let bed = Bed::new().await;
-    bed.live.sql("CREATE DATABASE first").await;
-    bed.take(bed.order("base")).await.unwrap();
-    bed.live.sql(TABLES).await;
-    archivers_come_and_go(&bed).await;
-    the_store_is_away(&bed).await;
-    probes_that_wait_are_not_lost(&bed).await;
-    a_dropped_table_comes_back_beside(&bed).await;
-    let (next, order) = a_failover_takes_a_tail_back(&bed).await;
-    gaps_and_contradictions_are_told(&bed, &next, order).await;
+    let testbed = Testbed::new().await;
+    testbed.live.sql("CREATE DATABASE first").await;
+    testbed.take(testbed.order("base")).await.unwrap();
+    testbed.live.sql(TABLES).await;
+    archivers_come_and_go(&testbed).await;
+    the_store_is_away(&testbed).await;
+    probes_that_wait_are_not_lost(&testbed).await;
+    a_dropped_table_comes_back_beside(&testbed).await;
+    let (next, order) = a_failover_takes_a_tail_back(&testbed).await;
+    gaps_and_contradictions_are_told(&testbed, &next, order).await;
 }
 
-async fn archivers_come_and_go(bed: &Bed) {
-    if !bed.live.sql("SELECT @@version").await.starts_with("8.0.") {
-        bed.live
+async fn archivers_come_and_go(testbed: &Testbed) {
+    if !testbed
+        .live
+        .sql("SELECT @@version")
+        .await
+        .starts_with("8.0.")
+    {
+        testbed
+            .live
             .sql(&format!(
                 "SET gtid_next = 'AUTOMATIC:tag'; {}",
                 write("tagged")
             ))
             .await;
     }
-    bed.live
+    testbed
+        .live
         .sql(&format!(
             "SET binlog_transaction_compression = ON; {}",
             write("compressed")
         ))
         .await;
-    let writer = bed.live.repeat(2, |round| {
+    let writer = testbed.live.repeat(2, |round| {
         if round % 100 == 99 {
             "FLUSH BINARY LOGS".into()
         } else {
@@ -57,11 +64,12 @@ async fn archivers_come_and_go(bed: &Bed) {
         }
     });
     for round in 0..12 {
-        let mut archiver = bed.archive(bed.following(&bed.live));
+        let mut archiver = testbed.archive(testbed.following(&testbed.live));
         archiver.until(|status| status.connected).await;
         if round == 5 {
             // This transaction is larger than a MySQL packet, and larger than two segments.
-            bed.live
+            testbed
+                .live
                 .sql("INSERT INTO d.log (filler) VALUES (REPEAT('a', 17e6)), (REPEAT('b', 9e6))")
                 .await;
         }
@@ -71,33 +79,42 @@ async fn archivers_come_and_go(bed: &Bed) {
     writer.stop().await;
 }
 
-async fn the_store_is_away(bed: &Bed) {
-    let mut archiver = bed.archive(Archive {
+async fn the_store_is_away(testbed: &Testbed) {
+    let mut archiver = testbed.archive(Archive {
         spool_bytes_max: 5000,
-        ..bed.following(&bed.live)
+        ..testbed.following(&testbed.live)
     });
-    let before = archiver.catch_up(&bed.live).await;
-    fs::rename(bed.path("store"), bed.path("unmounted")).unwrap();
-    fs::create_dir(bed.path("store")).unwrap();
-    let writer = bed.live.repeat(20, |_| write("spooled"));
+    let before = archiver.catch_up(&testbed.live).await;
+    fs::rename(testbed.path("store"), testbed.path("unmounted")).unwrap();
+    fs::create_dir(testbed.path("store")).unwrap();
+    let writer = testbed.live.repeat(20, |_| write("spooled"));
     archiver
         .until(|status| !status.connected && status.problem.is_some() && status.spool_bytes > 5000)
         .await;
     writer.stop().await;
     assert_eq!(archiver.status.borrow().archived, before);
     // This fails if anything was written into the empty mount point.
-    fs::rename(bed.path("unmounted"), bed.path("store")).unwrap();
-    let (end, now) = (archiver.catch_up(&bed.live).await, vt_store::now_ms());
+    fs::rename(testbed.path("unmounted"), testbed.path("store")).unwrap();
+    let (end, now) = (archiver.catch_up(&testbed.live).await, vt_store::now_ms());
     archiver
         .until(|status| {
             status.problem.is_none() && status.spool_bytes == 0 && status.fresh_ms > now
         })
         .await;
     archiver.stop().await;
-    assert_eq!(bed.store.coverage(&bed.shelf).await.unwrap().archived, end);
     assert_eq!(
-        bed.store
-            .check(&bed.shelf, true, &Progress::default())
+        testbed
+            .store
+            .coverage(&testbed.prefix)
+            .await
+            .unwrap()
+            .archived,
+        end
+    );
+    assert_eq!(
+        testbed
+            .store
+            .check(&testbed.prefix, true, &Progress::default())
             .await
             .unwrap()
             .problems,
@@ -105,57 +122,71 @@ async fn the_store_is_away(bed: &Bed) {
     );
 }
 
-async fn probes_that_wait_are_not_lost(bed: &Bed) {
-    bed.live
+async fn probes_that_wait_are_not_lost(testbed: &Testbed) {
+    testbed
+        .live
         .sql("CREATE DATABASE vitrail; CREATE TABLE vitrail.write_probes (id INT PRIMARY KEY)")
         .await;
-    let mut archiver = bed.archive(bed.following(&bed.live));
-    archiver.catch_up(&bed.live).await;
-    bed.live
+    let mut archiver = testbed.archive(testbed.following(&testbed.live));
+    archiver.catch_up(&testbed.live).await;
+    testbed
+        .live
         .sql("INSERT INTO vitrail.write_probes VALUES (1)")
         .await;
-    let (end, now) = (bed.live.executed().await, vt_store::now_ms());
+    let (end, now) = (testbed.live.executed().await, vt_store::now_ms());
     // Wait for two heartbeats: at least the second one was sent after the probe write.
     archiver.until(|status| status.fresh_ms > now + 400).await;
     archiver.stop().await;
     let stored = Box::pin(async {
-        while bed.store.coverage(&bed.shelf).await.unwrap().archived != end {
+        while testbed
+            .store
+            .coverage(&testbed.prefix)
+            .await
+            .unwrap()
+            .archived
+            != end
+        {
             sleep(Duration::from_millis(20)).await;
         }
     });
     timeout(PATIENCE, stored).await.unwrap();
 }
 
-async fn a_dropped_table_comes_back_beside(bed: &Bed) {
+async fn a_dropped_table_comes_back_beside(testbed: &Testbed) {
     let content = |schema| {
         format!("SELECT *, hidden, f + 0e0, HEX(raw), HEX(b), HEX(p) FROM {schema}.`ord``ers`")
     };
-    let (rows, before) = (bed.live.sql(&content("d")).await, bed.live.executed().await);
-    bed.live
+    let (rows, before) = (
+        testbed.live.sql(&content("d")).await,
+        testbed.live.executed().await,
+    );
+    testbed
+        .live
         .sql(&format!(
             "DROP TABLE IF EXISTS d.`ord``ers`; {}",
             write("later")
         ))
         .await;
-    let mut archiver = bed.archive(bed.following(&bed.live));
-    archiver.catch_up(&bed.live).await;
+    let mut archiver = testbed.archive(testbed.following(&testbed.live));
+    archiver.catch_up(&testbed.live).await;
     archiver.stop().await;
-    let found = bed
+    let found = testbed
         .store
-        .find_statement(&bed.shelf, "drop table d.ord`ers", &[], PATIENCE)
+        .find_statement(&testbed.prefix, "drop table d.ord`ers", &[], PATIENCE)
         .await
         .unwrap()
         .unwrap();
     assert_eq!(found.tables, ["d."]);
-    let plan = bed
+    let plan = testbed
         .store
-        .plan(&bed.shelf, &Moment::Before(found.gtid.clone()), None)
+        .plan(&testbed.prefix, &Moment::Before(found.gtid.clone()), None)
         .await
         .unwrap();
     assert_eq!(
-        bed.store
+        testbed
+            .store
             .plan(
-                &bed.shelf,
+                &testbed.prefix,
                 &Moment::Time {
                     unix_us: found.time_us - 1
                 },
@@ -168,18 +199,19 @@ async fn a_dropped_table_comes_back_beside(bed: &Bed) {
     let order = Beside {
         plan,
         mysqld: mysqld(),
-        work_dir: bed.path("beside"),
-        into: bed.live.server.clone(),
+        work_dir: testbed.path("beside"),
+        into: testbed.live.server.clone(),
         schemas: vec![("d".into(), "side".into())],
         tables: vec!["ord`ers".into()],
     };
     let run = || {
-        let (store, order) = (bed.store.clone(), order.clone());
+        let (store, order) = (testbed.store.clone(), order.clone());
         tokio::spawn(async move {
             vt_backup::restore_beside(&store, &order, &Progress::default()).await
         })
     };
-    bed.live
+    testbed
+        .live
         .sql("CREATE DATABASE side; CREATE TABLE side._vt_restoring_left (i INT)")
         .await;
     let restored = run().await.unwrap().unwrap();
@@ -187,30 +219,32 @@ async fn a_dropped_table_comes_back_beside(bed: &Bed) {
         (restored.gtid, restored.tables, restored.rows),
         (before, 1, 2)
     );
-    assert_eq!(bed.live.sql(&content("side")).await, rows);
-    assert_eq!(bed.live.sql("SHOW TABLES FROM side").await, "ord`ers");
+    assert_eq!(testbed.live.sql(&content("side")).await, rows);
+    assert_eq!(testbed.live.sql("SHOW TABLES FROM side").await, "ord`ers");
     assert_eq!(run().await.unwrap().unwrap_err().code(), "restore.copy");
 }
 
 /// Simulates a failover that loses transactions: the new primary is restored from the old one, up to the kept GTIDs.
-async fn a_failover_takes_a_tail_back(bed: &Bed) -> (Running, Archive) {
-    let mut old = bed.archive(bed.following(&bed.live));
+async fn a_failover_takes_a_tail_back(testbed: &Testbed) -> (Running, Archive) {
+    let mut old = testbed.archive(testbed.following(&testbed.live));
     let sums =
         "CHECKSUM TABLE d.log; SELECT what FROM d.log WHERE what IN ('prepared', 'tail', 'next')";
-    bed.live
+    testbed
+        .live
         .sql(&format!(
             "XA START 'x'; {}; XA END 'x'; XA PREPARE 'x'",
             write("prepared")
         ))
         .await;
-    let (kept, rows) = (bed.live.executed().await, bed.live.sql(sums).await);
-    bed.live.sql(&write("tail")).await;
-    old.catch_up(&bed.live).await;
+    let (kept, rows) = (testbed.live.executed().await, testbed.live.sql(sums).await);
+    testbed.live.sql(&write("tail")).await;
+    old.catch_up(&testbed.live).await;
     old.stop().await;
-    bed.restore(Moment::Set(kept.clone()), "base", "next")
+    testbed
+        .restore(Moment::Set(kept.clone()), "base", "next")
         .await
         .unwrap();
-    let next = Running::start(&bed.path("next")).await;
+    let next = Running::start(&testbed.path("next")).await;
     assert_eq!(
         (next.executed().await, next.sql(sums).await),
         (kept.clone(), rows)
@@ -223,19 +257,23 @@ async fn a_failover_takes_a_tail_back(bed: &Bed) -> (Running, Archive) {
     let order = Archive {
         epoch: 2,
         ended: vec![(1, kept)],
-        ..bed.following(&next)
+        ..testbed.following(&next)
     };
-    let mut archiver = bed.archive(order.clone());
+    let mut archiver = testbed.archive(order.clone());
     let end = archiver.catch_up(&next).await;
     archiver.stop().await;
     assert_eq!(
-        bed.restore(Moment::Latest, "base", "latest")
+        testbed
+            .restore(Moment::Latest, "base", "latest")
             .await
             .unwrap()
             .gtid,
         end
     );
-    let rows = Running::start(&bed.path("latest")).await.sql(sums).await;
+    let rows = Running::start(&testbed.path("latest"))
+        .await
+        .sql(sums)
+        .await;
     assert!(
         rows == next.sql(sums).await && rows.ends_with(" prepared next"),
         "{rows}"
@@ -243,7 +281,7 @@ async fn a_failover_takes_a_tail_back(bed: &Bed) -> (Running, Archive) {
     (next, order)
 }
 
-async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Archive) {
+async fn gaps_and_contradictions_are_told(testbed: &Testbed, next: &Running, order: Archive) {
     let before = next.executed().await;
     next.sql(&format!("{}; FLUSH BINARY LOGS", write("purged")))
         .await;
@@ -257,12 +295,12 @@ async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Arch
         sleep(Duration::from_millis(50)).await;
     }
     next.sql(&write("behind the gap")).await;
-    let mut archiver = bed.archive(order.clone());
+    let mut archiver = testbed.archive(order.clone());
     archiver.catch_up(next).await;
     let gap = purged.subtract(&before);
     assert_eq!(archiver.status.borrow().gap, gap);
     archiver.stop().await;
-    let refused = bed
+    let refused = testbed
         .restore(Moment::Latest, "base", "never")
         .await
         .unwrap_err()
@@ -283,7 +321,7 @@ async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Arch
     ))
     .await;
     assert_eq!(
-        timeout(PATIENCE, bed.archive(order.clone()).task)
+        timeout(PATIENCE, testbed.archive(order.clone()).task)
             .await
             .unwrap()
             .unwrap()
@@ -291,7 +329,7 @@ async fn gaps_and_contradictions_are_told(bed: &Bed, next: &Running, order: Arch
         "archive.diverged"
     );
     next.sql(&write("behind the break")).await;
-    let mut archiver = bed.archive(order);
+    let mut archiver = testbed.archive(order);
     archiver.catch_up(next).await;
     archiver.stop().await;
 }

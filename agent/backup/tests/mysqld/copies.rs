@@ -7,7 +7,7 @@ use vt_backup::{BackupError, Prove, Restore, Restored, Take};
 use vt_kit::eventually;
 use vt_store::{Map, MappedFile, Moment, Progress};
 
-use crate::bed::{Bed, Running, Session, mysqld};
+use crate::testbed::{Running, Session, Testbed, mysqld};
 
 const TABLES: &str = "CREATE DATABASE d; CREATE DATABASE `no tables`; USE d; \
     CREATE TABLE accounts (id INT PRIMARY KEY, balance INT, filler VARBINARY(900), KEY (balance)); \
@@ -44,16 +44,16 @@ fn alter(round: u64) -> String {
     )
 }
 
-async fn prove(bed: &Bed, backup: &str) -> Result<Restored, BackupError> {
+async fn prove(testbed: &Testbed, backup: &str) -> Result<Restored, BackupError> {
     let order = Prove {
-        shelf: bed.shelf.clone(),
+        prefix: testbed.prefix.clone(),
         backup: backup.into(),
         mysqld: mysqld(),
-        work_dir: bed.path("proof"),
-        live: Some(bed.live.server.clone()),
+        work_dir: testbed.path("proof"),
+        live: Some(testbed.live.server.clone()),
         is_short_of_space: |free, _| free == 0,
     };
-    let store = bed.store.clone();
+    let store = testbed.store.clone();
     tokio::spawn(async move { vt_backup::prove(&store, &order, &Progress::default()).await })
         .await
         .unwrap()
@@ -61,17 +61,20 @@ async fn prove(bed: &Bed, backup: &str) -> Result<Restored, BackupError> {
 
 #[tokio::test]
 async fn backups_taken_during_writes_and_ddl_restore_correctly() {
-    let bed = Bed::new().await;
-    bed.live.sql(TABLES).await;
-    let mut archiver = bed.archive(bed.following(&bed.live));
-    let writers = [bed.live.repeat(3, transfer), bed.live.repeat(30, alter)];
-    let order = bed.order("hot");
+    let testbed = Testbed::new().await;
+    testbed.live.sql(TABLES).await;
+    let mut archiver = testbed.archive(testbed.following(&testbed.live));
+    let writers = [
+        testbed.live.repeat(3, transfer),
+        testbed.live.repeat(30, alter),
+    ];
+    let order = testbed.order("hot");
     order.pace.set(50 << 20);
-    let hot = bed.take(order).await.unwrap();
-    let local = bed
+    let hot = testbed.take(order).await.unwrap();
+    let local = testbed
         .take(Take {
             local: true,
-            ..bed.order("local")
+            ..testbed.order("local")
         })
         .await
         .unwrap();
@@ -79,48 +82,50 @@ async fn backups_taken_during_writes_and_ddl_restore_correctly() {
     for writer in writers {
         writer.stop().await;
     }
-    let end = archiver.catch_up(&bed.live).await;
+    let end = archiver.catch_up(&testbed.live).await;
     for backup in ["hot", "local"] {
-        let proof = prove(&bed, backup).await.unwrap();
+        let proof = prove(&testbed, backup).await.unwrap();
         assert!(
             proof.compared && proof.gtid == end && proof.rows > 2000,
             "{proof:?}"
         );
     }
-    the_copy_alone_is_a_whole_server(&bed).await;
-    a_second_copy_stores_what_changed(&bed).await;
-    bed.live
+    the_copy_alone_is_a_whole_server(&testbed).await;
+    a_second_copy_stores_what_changed(&testbed).await;
+    testbed
+        .live
         .sql("SET sql_log_bin = 0; UPDATE d.still SET balance = 1 WHERE id = 5")
         .await;
-    let differs = prove(&bed, "second").await.unwrap_err();
+    let differs = prove(&testbed, "second").await.unwrap_err();
     assert!(
         differs.code() == "verify.content" && differs.to_string().contains("`still`"),
         "{differs}"
     );
-    a_cancelled_copy_frees_the_donor(&bed).await;
-    a_restore_that_fails_leaves_nothing(&bed).await;
-    a_copy_releases_no_commit_that_waits(&bed).await;
-    what_cannot_be_copied_is_named(&bed).await;
+    a_cancelled_copy_frees_the_donor(&testbed).await;
+    a_restore_that_fails_leaves_nothing(&testbed).await;
+    a_copy_releases_no_commit_that_waits(&testbed).await;
+    what_cannot_be_copied_is_named(&testbed).await;
     archiver.stop().await;
-    assert!(!bed.path("work").exists() && !bed.path("proof").exists());
+    assert!(!testbed.path("work").exists() && !testbed.path("proof").exists());
 }
 
-async fn the_copy_alone_is_a_whole_server(bed: &Bed) {
+async fn the_copy_alone_is_a_whole_server(testbed: &Testbed) {
     // This folder name exceeds the length limit for Unix socket paths.
     let long = "long".repeat(30);
-    let restored = bed.restore(Moment::Backup, "hot", &long).await.unwrap();
-    fs::rename(bed.path(&long), bed.path("alone")).unwrap();
-    let alone = Running::start(&bed.path("alone")).await;
+    let restored = testbed.restore(Moment::Backup, "hot", &long).await.unwrap();
+    fs::rename(testbed.path(&long), testbed.path("alone")).unwrap();
+    let alone = Running::start(&testbed.path("alone")).await;
     assert_eq!(alone.executed().await, restored.gtid);
     let facts = "SELECT SUM(balance), COUNT(*), (SELECT COUNT(*) FROM d.zipped) - (SELECT COUNT(*) FROM d.holes) FROM d.accounts; \
         SELECT user FROM mysql.user WHERE user IN ('closing', 'vt_restore'); CREATE TABLE `no tables`.t (i INT); SELECT * FROM mysql.slow_log";
     assert_eq!(alone.sql(facts).await, "0 1000 0 closing");
     assert_ne!(
         alone.sql("SELECT @@server_uuid").await,
-        bed.live.sql("SELECT @@server_uuid").await
+        testbed.live.sql("SELECT @@server_uuid").await
     );
     assert_eq!(
-        bed.restore(Moment::Backup, "hot", "alone")
+        testbed
+            .restore(Moment::Backup, "hot", "alone")
             .await
             .unwrap_err()
             .code(),
@@ -128,20 +133,20 @@ async fn the_copy_alone_is_a_whole_server(bed: &Bed) {
     );
 }
 
-async fn a_second_copy_stores_what_changed(bed: &Bed) {
+async fn a_second_copy_stores_what_changed(testbed: &Testbed) {
     let dirty = "SET GLOBAL innodb_max_dirty_pages_pct = 0; SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'";
     let mut copies = Vec::new();
     // Even an idle server purges and truncates undo logs for a while, at unpredictable times.
     for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
         eventually("no dirty pages", async || {
-            bed.live.sql(dirty).await.ends_with(" 0")
+            testbed.live.sql(dirty).await.ends_with(" 0")
         })
         .await
         .unwrap();
-        let copy = bed.take(bed.order(id)).await.unwrap();
+        let copy = testbed.take(testbed.order(id)).await.unwrap();
         assert_eq!(copy.gtid_low, copy.gtid_high);
         if id != "first" && copy.bytes_new < copy.bytes_data / 10 {
-            assert_eq!(bed.take(bed.order(id)).await.unwrap(), copy);
+            assert_eq!(testbed.take(testbed.order(id)).await.unwrap(), copy);
             return;
         }
         copies.push(copy);
@@ -149,11 +154,11 @@ async fn a_second_copy_stores_what_changed(bed: &Bed) {
     panic!("each copy stored much anew: {copies:?}");
 }
 
-async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
+async fn a_cancelled_copy_frees_the_donor(testbed: &Testbed) {
     let (order, progress) = (
         Take {
-            work_dir: bed.path("slow"),
-            ..bed.order("slow")
+            work_dir: testbed.path("slow"),
+            ..testbed.order("slow")
         },
         Progress::default(),
     );
@@ -162,21 +167,22 @@ async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
         eventually("the backup has begun", async || progress.now().done > 0)
             .await
             .unwrap();
-        bed.take(bed.order("beside")).await
+        testbed.take(testbed.order("beside")).await
     };
     tokio::select! {
-        ended = vt_backup::take(&bed.store, &order, &progress) => panic!("{ended:?}"),
+        ended = vt_backup::take(&testbed.store, &order, &progress) => panic!("{ended:?}"),
         refused = meanwhile => assert_eq!(refused.unwrap_err().code(), "backup.busy"),
     }
     let copies = "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'clone'";
     eventually("the cancelled backup is gone", async || {
-        bed.live.sql(copies).await == "0" && !bed.path("slow").exists()
+        testbed.live.sql(copies).await == "0" && !testbed.path("slow").exists()
     })
     .await
     .unwrap();
     assert_eq!(
-        bed.store
-            .manifest(&bed.shelf, "slow")
+        testbed
+            .store
+            .manifest(&testbed.prefix, "slow")
             .await
             .unwrap_err()
             .code(),
@@ -184,17 +190,17 @@ async fn a_cancelled_copy_frees_the_donor(bed: &Bed) {
     );
 }
 
-async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
-    let plan = bed
+async fn a_restore_that_fails_leaves_nothing(testbed: &Testbed) {
+    let plan = testbed
         .store
-        .plan(&bed.shelf, &Moment::Backup, Some("second"))
+        .plan(&testbed.prefix, &Moment::Backup, Some("second"))
         .await
         .unwrap();
     let (order, progress) = (
         Restore {
             plan,
             mysqld: mysqld(),
-            data_dir: bed.path("never"),
+            data_dir: testbed.path("never"),
             statements: Vec::new(),
         },
         Progress::default(),
@@ -203,14 +209,14 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         let mut lines = fs::read_dir("/proc")
             .unwrap()
             .filter_map(|entry| fs::read_to_string(entry.ok()?.path().join("cmdline")).ok());
-        lines.any(|line| line.contains(bed.path("never").to_str().unwrap()))
+        lines.any(|line| line.contains(testbed.path("never").to_str().unwrap()))
     };
     tokio::select! {
-        ended = vt_backup::restore(&bed.store, &order, &progress) => panic!("{ended:?}"),
+        ended = vt_backup::restore(&testbed.store, &order, &progress) => panic!("{ended:?}"),
         ran = eventually("the scratch server runs", async || runs()) => ran.unwrap(),
     }
     eventually("the cancelled restore is gone", async || {
-        !runs() && !bed.path("never.restoring").exists()
+        !runs() && !testbed.path("never.restoring").exists()
     })
     .await
     .unwrap();
@@ -220,7 +226,8 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         packs: Vec::new(),
         files: vec![MappedFile::new("large.ibd".into(), 1 << 62, 16384, &[])],
     };
-    bed.store
+    testbed
+        .store
         .finish_backup(&too_large.plan.base, map)
         .await
         .unwrap();
@@ -236,25 +243,25 @@ async fn a_restore_that_fails_leaves_nothing(bed: &Bed) {
         (bad_option, "verify.start"),
     ] {
         assert_eq!(
-            vt_backup::restore(&bed.store, &order, &progress)
+            vt_backup::restore(&testbed.store, &order, &progress)
                 .await
                 .unwrap_err()
                 .code(),
             code
         );
-        assert!(!bed.path("never").exists() && !bed.path("never.restoring").exists());
+        assert!(!testbed.path("never").exists() && !testbed.path("never.restoring").exists());
     }
 }
 
-async fn a_copy_releases_no_commit_that_waits(bed: &Bed) {
-    let mut admin = Session::open(&bed.live.server).await;
+async fn a_copy_releases_no_commit_that_waits(testbed: &Testbed) {
+    let mut admin = Session::open(&testbed.live.server).await;
     admin.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; \
         SET GLOBAL rpl_semi_sync_source_timeout = 1000000000, GLOBAL rpl_semi_sync_source_enabled = ON").await;
-    let mut writer = Session::open(&bed.live.server).await;
+    let mut writer = Session::open(&testbed.live.server).await;
     let write = tokio::spawn(async move { writer.sql("INSERT INTO d.part VALUES (99)").await });
     let waits = async || {
         let waiting = "SHOW STATUS LIKE 'Rpl_semi_sync_source_wait_sessions'";
-        bed.live.sql(waiting).await.ends_with(" 1")
+        testbed.live.sql(waiting).await.ends_with(" 1")
     };
     eventually("the statement waits", waits).await.unwrap();
     let meanwhile = async {
@@ -264,27 +271,35 @@ async fn a_copy_releases_no_commit_that_waits(bed: &Bed) {
             .sql("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
             .await;
     };
-    tokio::join!(bed.take(bed.order("waited")), meanwhile)
+    tokio::join!(testbed.take(testbed.order("waited")), meanwhile)
         .0
         .unwrap();
     write.await.unwrap();
 }
 
-async fn what_cannot_be_copied_is_named(bed: &Bed) {
-    let mut session = Session::open(&bed.live.server).await;
+async fn what_cannot_be_copied_is_named(testbed: &Testbed) {
+    let mut session = Session::open(&testbed.live.server).await;
     session
         .sql("CREATE TABLE d.old (i INT) ENGINE = MyISAM")
         .await;
-    let refused = bed.take(bed.order("engine")).await.unwrap_err().to_string();
+    let refused = testbed
+        .take(testbed.order("engine"))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("d.old (MyISAM)"), "{refused}");
     session
         .sql("DROP TABLE d.old; FLUSH TABLES d.still FOR EXPORT; UNLOCK TABLES")
         .await;
     let file = fs::File::options()
         .write(true)
-        .open(bed.path("live/d/still.ibd"))
+        .open(testbed.path("live/d/still.ibd"))
         .unwrap();
     file.write_all_at(b"rotten", 20 * 16384 + 5000).unwrap();
-    let refused = bed.take(bed.order("rot")).await.unwrap_err().to_string();
+    let refused = testbed
+        .take(testbed.order("rot"))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.starts_with("page 20 of d/still.ibd"), "{refused}");
 }

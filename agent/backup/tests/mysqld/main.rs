@@ -2,6 +2,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod archive;
-mod bed;
 mod copies;
+mod testbed;
 mod values;

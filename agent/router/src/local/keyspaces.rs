@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use vt_proto::ids::ReplicaSetName;
-use vt_proto::wire::{ChangeKeyspace, session_question::What};
+use vt_proto::wire::{ChangeKeyspace, agent_request::What};
 use vt_sql::{Kind, Span, Traits, Unsupported, classify, ddl::DdlStatement, splice::quoted};
 use vt_wire::ServerStatus;
 use vt_wire::packet::{HEADER_LENGTH, put_packet};

@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep};
 use vt_interpreter::Changes;
 use vt_planner::vitess::{Like, MigrationVerb, Rows};
 use vt_proto::wire::{
-    AlterTable, ChangeWorkflowRequest, ListWorkflowsRequest, PlanSchemaChangeRequest,
-    SchemaChangeMethod as Method, SessionQuestion, StartWorkflowRequest, SwitchVerification,
-    Workflow, WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView,
-    session_question, start_workflow_request, workflow::Kind, workflow_question::What,
+    AgentRequest, AlterTable, ChangeWorkflowRequest, ListWorkflowsRequest, PlanSchemaChangeRequest,
+    SchemaChangeMethod as Method, StartWorkflowRequest, SwitchVerification, Workflow,
+    WorkflowAction as Action, WorkflowAnswer, WorkflowQuestion, WorkflowView, agent_request,
+    start_workflow_request, workflow::Kind, workflow_question::What,
 };
 use vt_proto::workflow::WorkflowState;
 use vt_proto::workflow::{DUPLICATE_MARK, UNVERIFIED};
@@ -155,12 +155,12 @@ impl<'a> Migrations<'a> {
     async fn ask_about_workflows(&self, what: What) -> Result<WorkflowAnswer, RouterError> {
         let leader = self.shared.elsewhere.as_ref();
         let leader = leader.ok_or_else(|| refused("this router has no coordinator"))?;
-        let question = SessionQuestion {
+        let question = AgentRequest {
             user: self.state.user.clone(),
-            what: Some(session_question::What::Workflow(WorkflowQuestion {
+            what: Some(agent_request::What::Workflow(WorkflowQuestion {
                 what: Some(what),
             })),
-            ..SessionQuestion::default()
+            ..AgentRequest::default()
         };
         let answers = leader
             .ask_within(question, ANSWER_TIME_MAX)

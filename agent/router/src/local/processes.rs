@@ -4,9 +4,9 @@
 
 use std::time::Instant;
 
-use vt_proto::wire::session_question::What;
+use vt_proto::wire::agent_request::What;
 use vt_proto::wire::{
-    EndSession, FindSession, ListSessions, SessionAnswers, SessionQuestion, SessionRow,
+    AgentAnswers, AgentRequest, EndSession, FindSession, ListSessions, SessionRow,
 };
 use vt_wire::result_set::Column;
 
@@ -81,11 +81,11 @@ impl Processes<'_> {
         other_routers::holder(id, &told.map_err(unsure)?).map(|_| ())
     }
 
-    pub async fn ask_others(&self, what: What) -> Result<SessionAnswers, Unasked> {
+    pub async fn ask_others(&self, what: What) -> Result<AgentAnswers, Unasked> {
         let Some(elsewhere) = &self.shared.elsewhere else {
-            return Ok(SessionAnswers::default());
+            return Ok(AgentAnswers::default());
         };
-        let question = SessionQuestion {
+        let question = AgentRequest {
             id: 0,
             user: self.state.user.clone(),
             is_administrator: self.state.is_administrator(),
@@ -209,7 +209,7 @@ fn text(text: &str) -> Option<Vec<u8>> {
 }
 
 /// The other routers' sessions, plus a row for each router whose sessions are unknown.
-fn rows_of_others(answers: Result<SessionAnswers, Unasked>) -> Vec<SessionRow> {
+fn rows_of_others(answers: Result<AgentAnswers, Unasked>) -> Vec<SessionRow> {
     let unknown = |router: String, why: String| SessionRow {
         host: router,
         command: "Daemon".to_owned(),

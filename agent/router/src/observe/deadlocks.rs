@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use vt_proto::wire::session_question::What;
-use vt_proto::wire::{FindDeadlocks, SessionQuestion};
+use vt_proto::wire::agent_request::What;
+use vt_proto::wire::{AgentRequest, FindDeadlocks};
 
 use super::processlist::Processlist;
 use crate::elsewhere::Elsewhere;
@@ -18,9 +18,9 @@ pub async fn watch(sessions: Arc<Processlist>, leader: Elsewhere) {
     loop {
         sleep(PERIOD).await;
         if sessions.has_long_statement_on_several(PERIOD) {
-            let question = SessionQuestion {
+            let question = AgentRequest {
                 what: Some(What::FindDeadlocks(FindDeadlocks {})),
-                ..SessionQuestion::default()
+                ..AgentRequest::default()
             };
             // Without a leader, innodb_lock_wait_timeout ends the wait.
             drop(leader.ask(question).await);

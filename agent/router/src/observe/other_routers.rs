@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vt_proto::wire::session_question::What;
-use vt_proto::wire::{SessionAnswer, SessionAnswers, SessionFate, SessionQuestion, SessionRow};
+use vt_proto::wire::agent_request::What;
+use vt_proto::wire::{AgentAnswer, AgentAnswers, AgentRequest, SessionFate, SessionRow};
 
 use super::processlist::{Kill, Process, Processlist};
 use crate::error::RouterError;
@@ -36,7 +36,7 @@ pub fn row(process: &Process, full: bool) -> SessionRow {
 }
 
 /// This router's answer to another router's request.
-pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
+pub fn answer(list: &Processlist, question: &AgentRequest) -> AgentAnswer {
     let may_see = |process: &Process| question.is_administrator || process.is_of(&question.user);
     match &question.what {
         Some(What::List(wanted)) => {
@@ -48,10 +48,10 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
                 sessions.sort_by_key(|row| (row.text.is_none(), row.seconds));
                 sessions.truncate(ROWS_MAX);
             }
-            SessionAnswer {
+            AgentAnswer {
                 sessions,
                 left_out: u32::try_from(left_out).unwrap_or(u32::MAX),
-                ..SessionAnswer::default()
+                ..AgentAnswer::default()
             }
         }
         Some(What::Find(wanted)) => told(list.find(wanted.session), may_see, |_| {}),
@@ -68,7 +68,7 @@ pub fn answer(list: &Processlist, question: &SessionQuestion) -> SessionAnswer {
             process.choose_as_victim(Duration::from_millis(victim.time_ms));
         }),
         // These are not about sessions.
-        _ => SessionAnswer::default(),
+        _ => AgentAnswer::default(),
     }
 }
 
@@ -76,7 +76,7 @@ fn told(
     found: Option<Arc<Process>>,
     may_see: impl Fn(&Process) -> bool,
     then: impl FnOnce(&Process),
-) -> SessionAnswer {
+) -> AgentAnswer {
     let fate = match found {
         None => SessionFate::Unknown,
         Some(process) if !may_see(&process) => SessionFate::Denied,
@@ -85,15 +85,15 @@ fn told(
             SessionFate::Found
         }
     };
-    SessionAnswer {
+    AgentAnswer {
         fate: fate.into(),
-        ..SessionAnswer::default()
+        ..AgentAnswer::default()
     }
 }
 
 /// Finds the router that has the session, and returns the leader's link number for it. Session ids start at random, so
 /// two routers can have the same one.
-pub fn holder(id: u64, answers: &SessionAnswers) -> Result<u64, RouterError> {
+pub fn holder(id: u64, answers: &AgentAnswers) -> Result<u64, RouterError> {
     let of = |fate: SessionFate| {
         let answers = answers.answers.iter();
         answers.filter(move |it| it.answer.as_ref().is_some_and(|told| told.fate() == fate))
@@ -127,8 +127,8 @@ mod tests {
         listed
     }
 
-    fn question(user: &str, what: What) -> SessionQuestion {
-        SessionQuestion {
+    fn question(user: &str, what: What) -> AgentRequest {
+        AgentRequest {
             id: 1,
             user: user.to_owned(),
             is_administrator: user == "root",
@@ -193,21 +193,21 @@ mod tests {
     #[test]
     fn holder_returns_the_one_router_with_the_session_or_an_error() {
         use SessionFate::{Denied, Found, Unknown};
-        let answers = |fates: &[SessionFate], silent: &[&str]| SessionAnswers {
+        let answers = |fates: &[SessionFate], silent: &[&str]| AgentAnswers {
             answers: fates
                 .iter()
                 .zip(1..)
                 .map(|(fate, link)| RouterAnswer {
                     router: format!("zone1-{link}"),
                     link,
-                    answer: Some(SessionAnswer {
+                    answer: Some(AgentAnswer {
                         fate: (*fate).into(),
-                        ..SessionAnswer::default()
+                        ..AgentAnswer::default()
                     }),
                 })
                 .collect(),
             silent: silent.iter().map(|&name| name.to_owned()).collect(),
-            ..SessionAnswers::default()
+            ..AgentAnswers::default()
         };
         let ambiguous = RouterError::KillAmbiguous {
             id: 7,

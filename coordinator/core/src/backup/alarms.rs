@@ -16,7 +16,7 @@ const LAG_MS_MAX: u64 = 30_000;
 
 /// The result of the leader's last scan of the backup store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stocktaking {
+pub struct StoreScan {
     /// Every moment between these two can be restored.
     pub from_ms: Option<u64>,
     pub until_ms: Option<u64>,
@@ -28,12 +28,12 @@ pub struct Stocktaking {
     pub damage: Option<String>,
 }
 
-type Check = fn(&BackupContext<'_>, &Stocktaking) -> Option<String>;
+type Check = fn(&BackupContext<'_>, &StoreScan) -> Option<String>;
 
 /// All backup alarms, each as its code and the function that checks for it.
 pub const ALARMS: [(&str, Check); 9] = [
-    ("store.unusable", |_, stock| stock.problem.clone()),
-    ("store.damaged", |_, stock| stock.damage.clone()),
+    ("store.unusable", |_, scan| scan.problem.clone()),
+    ("store.damaged", |_, scan| scan.damage.clone()),
     ("archive.diverged", diverged),
     ("archive.gap", gap),
     ("archive.behind", behind),
@@ -44,38 +44,38 @@ pub const ALARMS: [(&str, Check); 9] = [
 ];
 
 /// The backup alarms that are currently raised for the replica set.
-pub fn alarms(scene: &BackupContext<'_>, stock: &Stocktaking) -> Vec<TaskProblem> {
+pub fn alarms(context: &BackupContext<'_>, scan: &StoreScan) -> Vec<TaskProblem> {
     // A deleted replica set cannot be backed up again, so only the alarms about the store apply.
     let relevant = ALARMS
         .iter()
-        .filter(|it| !scene.is_deleted() || it.0.starts_with("store."));
+        .filter(|it| !context.is_deleted() || it.0.starts_with("store."));
     let raised = relevant.filter_map(|(code, check)| {
         Some(TaskProblem {
             code: (*code).to_owned(),
-            message: check(scene, stock)?,
+            message: check(context, scan)?,
         })
     });
     raised.collect()
 }
 
-fn diverged(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
-    scene.archive().filter(|it| it.diverged)?.problem.clone()
+fn diverged(context: &BackupContext<'_>, _: &StoreScan) -> Option<String> {
+    context.archive().filter(|it| it.diverged)?.problem.clone()
 }
 
-fn gap(scene: &BackupContext<'_>, stock: &Stocktaking) -> Option<String> {
-    let (count, set) = (stock.gap_transactions, &scene.set.name);
+fn gap(context: &BackupContext<'_>, scan: &StoreScan) -> Option<String> {
+    let (count, set) = (scan.gap_transactions, &context.set.name);
     (count > 0).then(|| format!("the archive lacks {count} transactions after the newest backup: run `vtctl backup create {set}`"))
 }
 
 impl BackupContext<'_> {
     /// An upper bound for the archive's lag. None if the replica set has no archive.
-    pub fn archive_lag_ms(&self, stock: &Stocktaking) -> Option<u64> {
+    pub fn archive_lag_ms(&self, scan: &StoreScan) -> Option<u64> {
         let reported = self.archive().map(|it| it.fresh_ms).filter(|at| *at > 0);
         let known = self
             .policy
             .archived_ms
             .max(self.policy.since_ms)
-            .max(stock.until_ms.unwrap_or(0));
+            .max(scan.until_ms.unwrap_or(0));
         self.policy
             .rules
             .archive
@@ -83,20 +83,20 @@ impl BackupContext<'_> {
     }
 }
 
-fn behind(scene: &BackupContext<'_>, stock: &Stocktaking) -> Option<String> {
-    let seconds = scene
-        .archive_lag_ms(stock)
+fn behind(context: &BackupContext<'_>, scan: &StoreScan) -> Option<String> {
+    let seconds = context
+        .archive_lag_ms(scan)
         .filter(|lag| *lag > LAG_MS_MAX)?
         / 1_000;
-    let why = match scene.archive() {
+    let why = match context.archive() {
         Some(report) => report.problem.as_deref().unwrap_or("it is catching up"),
         None => "no tablet is archiving the binary log; see `vtctl tablet list`",
     };
     Some(format!("the archive is {seconds} s behind: {why}"))
 }
 
-fn space(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
-    let mut reports = scene.tablets().filter_map(|it| scene.answer(&it.alias));
+fn space(context: &BackupContext<'_>, _: &StoreScan) -> Option<String> {
+    let mut reports = context.tablets().filter_map(|it| context.answer(&it.alias));
     let short = reports.find(|it| it.tasks.as_ref().is_some_and(|it| it.short_of_space))?;
     Some(format!(
         "{} is short of disk space and purges binary logs early, even unarchived ones: free disk space",
@@ -104,28 +104,28 @@ fn space(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     ))
 }
 
-fn failed(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
-    let last = scene
+fn failed(context: &BackupContext<'_>, _: &StoreScan) -> Option<String> {
+    let last = context
         .backups()
         .filter(|it| !it.is_under_way() && it.state != BackupState::Deleting)
         .last()?;
     Some(format!("backup {}: {}", last.id, last.error.as_ref()?))
 }
 
-fn overdue(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
-    let rules = &scene.policy.rules;
-    let (since_ms, allowed_ms) = match scene.newest_proven().map(Backup::time_ms) {
+fn overdue(context: &BackupContext<'_>, _: &StoreScan) -> Option<String> {
+    let rules = &context.policy.rules;
+    let (since_ms, allowed_ms) = match context.newest_proven().map(Backup::time_ms) {
         Some(time_ms) => (time_ms, rules.every_ms? + LATE_MS),
-        None if rules.archive || rules.every_ms.is_some() => (scene.policy.since_ms, LATE_MS),
+        None if rules.archive || rules.every_ms.is_some() => (context.policy.since_ms, LATE_MS),
         None => return None,
     };
-    let (age_ms, set) = (scene.age_ms(since_ms), &scene.set.name);
-    let sizes = scene
+    let (age_ms, set) = (context.age_ms(since_ms), &context.set.name);
+    let sizes = context
         .backups()
         .filter_map(|it| Some(it.copy.as_ref()?.bytes_data));
     let bytes = sizes
         .last()
-        .filter(|_| scene.backups().any(Backup::is_under_way));
+        .filter(|_| context.backups().any(Backup::is_under_way));
     (age_ms > allowed_ms + bytes.unwrap_or(0) / BYTES_PER_MS_MIN).then(|| {
         format!(
             "no verified backup for {} h: run `vtctl backup create {set}`",
@@ -134,10 +134,10 @@ fn overdue(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
     })
 }
 
-fn slow(scene: &BackupContext<'_>, _: &Stocktaking) -> Option<String> {
+fn slow(context: &BackupContext<'_>, _: &StoreScan) -> Option<String> {
     let (took_ms, wanted_ms) = (
-        scene.newest_proven()?.proof.as_ref()?.took_ms,
-        scene.policy.rules.restore_ms_max?,
+        context.newest_proven()?.proof.as_ref()?.took_ms,
+        context.policy.rules.restore_ms_max?,
     );
     (took_ms > wanted_ms).then(|| {
         format!(

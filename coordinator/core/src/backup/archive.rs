@@ -16,46 +16,46 @@ const SILENCE_MS: u64 = 10_000;
 /// The interval for committing the archive's position, which tells tablets which binary logs they may purge.
 const CHECKPOINT_MS: u64 = 5 * MINUTE_MS;
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    if !scene.policy.rules.archive || !scene.is_stable() {
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    if !context.policy.rules.archive || !context.is_stable() {
         return None;
     }
-    if let Some(alias) = better_archiver(scene) {
+    if let Some(alias) = better_archiver(context) {
         let policy = BackupPolicy {
             archiver: Some(alias.clone()),
-            ..scene.policy.clone()
+            ..context.policy.clone()
         };
-        let message = format!("{alias} archives the binary log of {}", scene.set.name);
-        return Some(scene.commit(
+        let message = format!("{alias} archives the binary log of {}", context.set.name);
+        return Some(context.commit(
             RecordValue::BackupPolicy(policy),
             EventKind::ArchiveMoved,
             message,
         ));
     }
-    let report = scene.archive()?;
-    let is_copying = scene.backups().any(|it| it.state == BackupState::Copying);
+    let report = context.archive()?;
+    let is_copying = context.backups().any(|it| it.state == BackupState::Copying);
     let break_ms = report
         .fresh_ms
-        .max(scene.now.unix_ms.saturating_sub(CHECKPOINT_MS));
-    if report.diverged && !is_copying && scene.backups().all(|it| it.asked_ms <= break_ms) {
+        .max(context.now.unix_ms.saturating_sub(CHECKPOINT_MS));
+    if report.diverged && !is_copying && context.backups().all(|it| it.asked_ms <= break_ms) {
         let what = "was started because the archive has diverged from the primary";
-        return Some(scene.with_backup(scene.new_backup(), EventKind::ArchiveGap, what));
+        return Some(context.with_backup(context.new_backup(), EventKind::ArchiveGap, what));
     }
-    if !scene.policy.gap.contains(&report.gap) && !is_copying {
+    if !context.policy.gap.contains(&report.gap) && !is_copying {
         let what = format!(
             "was started because transactions {} were purged before they were archived",
             report.gap
         );
-        let mut commit = scene.with_backup(scene.new_backup(), EventKind::ArchiveGap, &what);
+        let mut commit = context.with_backup(context.new_backup(), EventKind::ArchiveGap, &what);
         let policy = BackupPolicy {
             gap: report.gap.clone(),
-            ..scene.policy.clone()
+            ..context.policy.clone()
         };
-        commit.put(scene.state, RecordValue::BackupPolicy(policy));
+        commit.put(context.state, RecordValue::BackupPolicy(policy));
         return Some(commit);
     }
-    (report.fresh_ms >= scene.policy.archived_ms + CHECKPOINT_MS).then(|| {
-        scene.with_policy(|policy| {
+    (report.fresh_ms >= context.policy.archived_ms + CHECKPOINT_MS).then(|| {
+        context.with_policy(|policy| {
             policy.archived = report.archived.clone();
             policy.archived_ms = report.fresh_ms;
         })
@@ -63,24 +63,26 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
 }
 
 /// The archiver stays unless it is silent or locked out, or is primary or drained while another tablet is neither.
-fn better_archiver<'a>(scene: &BackupContext<'a>) -> Option<&'a TabletAlias> {
-    let may_connect =
-        |alias| scene.state.tablets.contains_key(alias) && !scene.set.locked_out.contains(alias);
-    let able = scene
+fn better_archiver<'a>(context: &BackupContext<'a>) -> Option<&'a TabletAlias> {
+    let may_connect = |alias| {
+        context.state.tablets.contains_key(alias) && !context.set.locked_out.contains(alias)
+    };
+    let able = context
         .tablets()
-        .filter(|it| workers::takes_tasks(scene, &it.alias) && may_connect(&it.alias));
+        .filter(|it| workers::takes_tasks(context, &it.alias) && may_connect(&it.alias));
     let best = &able
-        .min_by_key(|it| (workers::rank(scene, it), Reverse(&it.alias)))?
+        .min_by_key(|it| (workers::rank(context, it), Reverse(&it.alias)))?
         .alias;
-    let Some(current) = &scene.policy.archiver else {
+    let Some(current) = &context.policy.archiver else {
         return Some(best);
     };
     let flaws = |alias| {
         (
-            scene.is_primary(alias),
-            scene.state.drains.contains_key(alias),
+            context.is_primary(alias),
+            context.state.drains.contains_key(alias),
         )
     };
-    let is_lost = !may_connect(current) || scene.health.silent_ms(current, scene.now) > SILENCE_MS;
+    let is_lost =
+        !may_connect(current) || context.health.silent_ms(current, context.now) > SILENCE_MS;
     (is_lost || flaws(best) < flaws(current)).then_some(best)
 }

@@ -27,12 +27,12 @@ const DAMAGE: [&str; 5] = [
     "verify.content",
 ];
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    let mut under_way = scene.backups().filter(|it| it.is_under_way());
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    let mut under_way = context.backups().filter(|it| it.is_under_way());
     under_way.find_map(|backup| match &backup.worker {
-        Some(worker) => follow(scene, backup, worker),
+        Some(worker) => follow(context, backup, worker),
         None => {
-            let worker = next_worker(scene, backup).ok()?;
+            let worker = next_worker(context, backup).ok()?;
             let mut begun = Backup {
                 worker: Some(worker.clone()),
                 attempt: backup.attempt + 1,
@@ -40,79 +40,82 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
             };
             let mut what = format!("is being verified by a test restore on {worker}");
             if backup.state == BackupState::Copying {
-                begun.lineage = scene.policy.lineage;
+                begun.lineage = context.policy.lineage;
                 what = format!("is being copied from {worker}");
             }
-            Some(scene.with_backup(begun, EventKind::BackupBegun, &what))
+            Some(context.with_backup(begun, EventKind::BackupBegun, &what))
         }
     })
 }
 
 /// Why a backup of the set has no tablet yet.
-pub fn waits_for(scene: &BackupContext<'_>) -> Option<String> {
-    let mut waiting = scene
+pub fn waits_for(context: &BackupContext<'_>) -> Option<String> {
+    let mut waiting = context
         .backups()
         .filter(|it| it.is_under_way() && it.worker.is_none());
-    waiting.find_map(|backup| next_worker(scene, backup).err())
+    waiting.find_map(|backup| next_worker(context, backup).err())
 }
 
-fn next_worker<'a>(scene: &BackupContext<'a>, backup: &Backup) -> Result<&'a TabletAlias, String> {
-    let is_archived = scene
+fn next_worker<'a>(
+    context: &BackupContext<'a>,
+    backup: &Backup,
+) -> Result<&'a TabletAlias, String> {
+    let is_archived = context
         .archive()
         .is_some_and(|it| it.fresh_ms > 0 || it.problem.is_some());
-    let why = if !scene.is_stable() {
+    let why = if !context.is_stable() {
         "the replica set has no stable primary"
-    } else if scene.policy.collecting_until_ms > scene.now.unix_ms {
+    } else if context.policy.collecting_until_ms > context.now.unix_ms {
         "unused objects are being deleted from the store"
-    } else if !backup.failed_on.is_empty() && scene.age_ms(backup.changed_ms) < RETRY_MS {
+    } else if !backup.failed_on.is_empty() && context.age_ms(backup.changed_ms) < RETRY_MS {
         "the last attempt has just failed"
-    } else if scene.policy.rules.archive
+    } else if context.policy.rules.archive
         && !is_archived
-        && scene.age_ms(backup.asked_ms) < ARCHIVE_PATIENCE_MS
+        && context.age_ms(backup.asked_ms) < ARCHIVE_PATIENCE_MS
     {
         "the archive is starting"
     } else {
-        return workers::choose(scene, backup);
+        return workers::choose(context, backup);
     };
     Err(why.to_owned())
 }
 
-fn follow(scene: &BackupContext<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Commit> {
+fn follow(context: &BackupContext<'_>, backup: &Backup, worker: &TabletAlias) -> Option<Commit> {
     let mut next = Backup {
         worker: None,
         ..backup.clone()
     };
-    let report = scene.job(worker, &orders::backup_job(backup));
+    let report = context.job(worker, &orders::backup_job(backup));
     if let Some(report) = report.filter(|it| it.has_ended()) {
         if let Some(problem) = &report.problem {
-            return Some(failed(scene, next, worker, problem));
+            return Some(failed(context, next, worker, problem));
         }
         (next.error, next.failed_on) = (None, Vec::new());
         if backup.state == BackupState::Copying {
             (next.state, next.copy) = (BackupState::Verifying, report.copy.clone());
-            return Some(scene.with_backup(next, EventKind::BackupStored, "is stored"));
+            return Some(context.with_backup(next, EventKind::BackupStored, "is stored"));
         }
         (next.state, next.proof) = (BackupState::Verified, report.restored.clone());
-        next.verified_ms = Some(scene.now.unix_ms);
-        return Some(scene.with_backup(
+        next.verified_ms = Some(context.now.unix_ms);
+        return Some(context.with_backup(
             next,
             EventKind::BackupVerified,
             "has passed its test restore",
         ));
     }
-    if scene.is_gone(worker) {
+    if context.is_gone(worker) {
         let problem = TaskProblem {
             code: "task.silent".to_owned(),
             message: "the agent has stopped answering".to_owned(),
         };
-        return Some(failed(scene, next, worker, &problem));
+        return Some(failed(context, next, worker, &problem));
     }
-    let promoted = orders::is_in_the_way(scene.set, backup, worker)
+    let promoted = orders::is_in_the_way(context.set, backup, worker)
         .then_some("takes part in a change of primary");
-    let why = promoted.or_else(|| workers::is_needed(scene, worker))?;
+    let why = promoted.or_else(|| workers::is_needed(context, worker))?;
     // Any tablet may take over, because the requested one may never be available again.
     next.asked_tablet = None;
-    Some(scene.with_backup(
+    Some(context.with_backup(
         next,
         EventKind::BackupYielded,
         &format!("starts again, because {worker} {why}"),
@@ -120,7 +123,7 @@ fn follow(scene: &BackupContext<'_>, backup: &Backup, worker: &TabletAlias) -> O
 }
 
 fn failed(
-    scene: &BackupContext<'_>,
+    context: &BackupContext<'_>,
     mut backup: Backup,
     worker: &TabletAlias,
     problem: &TaskProblem,
@@ -145,5 +148,5 @@ fn failed(
     };
     let what = format!("{what}: {error}");
     backup.error = Some(error);
-    scene.with_backup(backup, kind, &what)
+    context.with_backup(backup, kind, &what)
 }

@@ -32,29 +32,31 @@ pub(crate) fn loss_accepted(state: &State, set: &ReplicaSet) -> Option<Change> {
         .then(|| Change::put(record.revision, RecordValue::BackupPolicy(policy)))
 }
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    let (set, old) = (scene.set, scene.policy);
-    if !old.is_left_by(set.epoch) || !scene.is_stable() {
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    let (set, old) = (context.set, context.policy);
+    if !old.is_left_by(set.epoch) || !context.is_stable() {
         return None;
     }
     let origin = Origin {
         lineage: old.lineage,
         gtid: set.start_gtid.clone(),
     };
-    let policy = old.forked(set.epoch, origin, scene.now.unix_ms);
+    let policy = old.forked(set.epoch, origin, context.now.unix_ms);
     let message = format!(
         "{} starts lineage {} after an accepted loss of writes: to recover the archived writes, run `vtctl restore --to TIME` with a time before this event",
         set.name, set.epoch
     );
     let policy = RecordValue::BackupPolicy(policy);
-    let mut commit = scene.commit(policy, EventKind::ArchiveForked, message);
+    let mut commit = context.commit(policy, EventKind::ArchiveForked, message);
     // A backup that was being taken starts again, as the first one of the new lineage.
-    let copying = scene.backups().find(|it| it.state == BackupState::Copying);
+    let copying = context
+        .backups()
+        .find(|it| it.state == BackupState::Copying);
     let first = Backup {
         lineage: set.epoch.0,
         worker: None,
-        ..copying.cloned().unwrap_or_else(|| scene.new_backup())
+        ..copying.cloned().unwrap_or_else(|| context.new_backup())
     };
-    commit.put(scene.state, RecordValue::Backup(first));
+    commit.put(context.state, RecordValue::Backup(first));
     Some(commit)
 }

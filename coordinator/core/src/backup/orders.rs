@@ -8,7 +8,7 @@ use vt_proto::{
     topology::{Phase, ReplicaSet},
 };
 
-use super::{retired, scene::backups_of};
+use super::{context::backups_of, retired};
 use crate::log::state::{State, Versioned};
 
 /// A tablet's backup and restore tasks. None if its replica set is not backed up.

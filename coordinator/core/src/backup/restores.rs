@@ -80,16 +80,16 @@ pub(crate) fn has_data(report: &Report) -> bool {
 }
 
 /// Checks that this tablet's data may be replaced, because the replica set does not depend on it.
-pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Result<(), String> {
-    let set = scene.set;
-    let primary = set.primary.as_ref().and_then(|it| scene.answer(it));
-    if !scene.is_stable() || primary.is_none_or(|it| it.serving != Some(set.epoch)) {
+pub(crate) fn may_replace(context: &BackupContext<'_>, alias: &TabletAlias) -> Result<(), String> {
+    let set = context.set;
+    let primary = set.primary.as_ref().and_then(|it| context.answer(it));
+    if !context.is_stable() || primary.is_none_or(|it| it.serving != Some(set.epoch)) {
         return Err(format!(
             "replica set {} has no open primary: wait for one, or use `vtctl restore replica-set`",
             set.name
         ));
     }
-    if scene.is_primary(alias) {
+    if context.is_primary(alias) {
         return Err(format!(
             "{alias} is the primary: run `vtctl replica-set switchover {}` first",
             set.name
@@ -99,7 +99,7 @@ pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Res
         .ackers
         .iter()
         .filter(|it| *it != alias)
-        .filter_map(|it| scene.answer(it));
+        .filter_map(|it| context.answer(it));
     let intact = others
         .filter(|it| !it.amnesiac && it.replication.as_ref().is_some_and(|it| it.hears_source()));
     if set.ackers.contains(alias) && intact.count() < set.durability.acks() as usize {
@@ -110,16 +110,16 @@ pub(crate) fn may_replace(scene: &BackupContext<'_>, alias: &TabletAlias) -> Res
     Ok(())
 }
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    let all = scene.state.restores.values().map(|it| &it.value);
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    let all = context.state.restores.values().map(|it| &it.value);
     all.filter(|it| it.is_under_way())
         // If a restore has no replica set to run on, any replica set may record its failure.
-        .filter(|it| retired::host(scene.state, it).is_none_or(|host| *host == scene.set.name))
+        .filter(|it| retired::host(context.state, it).is_none_or(|host| *host == context.set.name))
         .find_map(|restore| {
             let step = match (restore.kind, restore.state) {
-                (RestoreKind::Keyspace, _) => beside(scene, restore),
-                (_, RestoreState::Running) => stage(scene, restore),
-                _ => install(scene, restore),
+                (RestoreKind::Keyspace, _) => beside(context, restore),
+                (_, RestoreState::Running) => stage(context, restore),
+                _ => install(context, restore),
             };
             step.unwrap_or_else(|error| {
                 let what = format!("has failed: {error}");
@@ -128,22 +128,22 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
                     error: Some(error),
                     ..restore.clone()
                 };
-                Some(scene.with_restore(failed, EventKind::RestoreFailed, &what))
+                Some(context.with_restore(failed, EventKind::RestoreFailed, &what))
             })
         })
 }
 
 /// The progress of this replica set's restores that run on the tablets of another, under the ids of those restores.
-pub fn jobs_elsewhere(scene: &BackupContext<'_>) -> Vec<JobReport> {
+pub fn jobs_elsewhere(context: &BackupContext<'_>) -> Vec<JobReport> {
     let job = |restore: &Restore| {
-        let host = retired::host(scene.state, restore).filter(|it| **it != restore.set)?;
-        let mut job = scene
+        let host = retired::host(context.state, restore).filter(|it| **it != restore.set)?;
+        let mut job = context
             .job(restore.workers.first()?, &restore_job(restore, host))?
             .clone();
         job.id.name.clone_from(&restore.id);
         Some(job)
     };
-    scene.restores().filter_map(job).collect()
+    context.restores().filter_map(job).collect()
 }
 
 /// The result of one restore step: a commit, None to keep waiting, or the reason why the restore has failed.
@@ -151,52 +151,52 @@ type RestoreStep = Result<Option<Commit>, String>;
 
 /// The result of one worker's restore job. None while the job is still running.
 fn outcome<'a>(
-    scene: &BackupContext<'a>,
+    context: &BackupContext<'a>,
     restore: &Restore,
     worker: &TabletAlias,
 ) -> Result<Option<&'a RestoreFacts>, String> {
-    match scene.job(worker, &restore_job(restore, &scene.set.name)) {
+    match context.job(worker, &restore_job(restore, &context.set.name)) {
         Some(JobReport {
             problem: Some(it), ..
         }) => Err(format!("{worker}: {} ({})", it.message, it.code)),
-        _ if scene.is_gone(worker) => Err(format!("{worker} has stopped answering")),
+        _ if context.is_gone(worker) => Err(format!("{worker} has stopped answering")),
         report => Ok(report.and_then(|it| it.restored.as_ref())),
     }
 }
 
-fn done(scene: &BackupContext<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
+fn done(context: &BackupContext<'_>, restore: &Restore, facts: &RestoreFacts) -> Commit {
     let done = Restore {
         state: RestoreState::Done,
         facts: Some(facts.clone()),
         ..restore.clone()
     };
-    scene.with_restore(
+    context.with_restore(
         done,
         EventKind::RestoreDone,
         &format!("has finished, at GTID set {}", facts.gtid),
     )
 }
 
-fn beside(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
-    if retired::shards(scene.state, restore).is_empty() {
+fn beside(context: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
+    if retired::shards(context.state, restore).is_empty() {
         return Err("its keyspace was deleted".to_owned());
     }
     if let Some(worker) = restore.workers.first() {
         let was_disturbed =
-            restore.epoch != scene.set.epoch || !scene.is_stable() || scene.is_gone(worker);
-        match outcome(scene, restore, worker) {
-            Ok(facts) => return Ok(facts.map(|facts| done(scene, restore, facts))),
+            restore.epoch != context.set.epoch || !context.is_stable() || context.is_gone(worker);
+        match outcome(context, restore, worker) {
+            Ok(facts) => return Ok(facts.map(|facts| done(context, restore, facts))),
             Err(_) if was_disturbed && restore.attempt < ATTEMPTS_MAX => {}
             Err(error) => return Err(error),
         }
     }
-    let able = scene
+    let able = context
         .tablets()
-        .filter(|it| scene.is_stable() && workers::takes_tasks(scene, &it.alias));
+        .filter(|it| context.is_stable() && workers::takes_tasks(context, &it.alias));
     let best = able.min_by_key(|it| {
         (
-            workers::rank(scene, it),
-            scene.jobs(&it.alias).len(),
+            workers::rank(context, it),
+            context.jobs(&it.alias).len(),
             Reverse(&it.alias),
         )
     });
@@ -204,10 +204,10 @@ fn beside(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
         let begun = Restore {
             workers: vec![tablet.alias.clone()],
             attempt: restore.attempt + 1,
-            epoch: scene.set.epoch,
+            epoch: context.set.epoch,
             ..restore.clone()
         };
-        scene.with_restore(
+        context.with_restore(
             begun,
             EventKind::RestoreBegun,
             &format!("runs on {}", tablet.alias),
@@ -215,10 +215,17 @@ fn beside(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     }))
 }
 
-fn stage(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
-    let outcomes = restore.workers.iter().map(|it| outcome(scene, restore, it));
+fn stage(context: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
+    let outcomes = restore
+        .workers
+        .iter()
+        .map(|it| outcome(context, restore, it));
     let staged: Vec<_> = outcomes.collect::<Result<_, _>>()?;
-    let reports: Option<Vec<&Report>> = restore.workers.iter().map(|it| scene.answer(it)).collect();
+    let reports: Option<Vec<&Report>> = restore
+        .workers
+        .iter()
+        .map(|it| context.answer(it))
+        .collect();
     let (Some(Some(facts)), Some(reports), false) =
         (staged.first(), reports, staged.contains(&None))
     else {
@@ -241,21 +248,21 @@ fn stage(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     if restore.kind == RestoreKind::ReplicaSet {
         let promised = reports.iter().map(|it| it.promised);
         next.epoch = promised
-            .fold(scene.set.epoch.max(restore.epoch), Epoch::max)
+            .fold(context.set.epoch.max(restore.epoch), Epoch::max)
             .next();
-        return begin_lineage(scene, next, &facts.gtid).map(Some);
+        return begin_lineage(context, next, &facts.gtid).map(Some);
     }
-    may_replace(scene, &restore.workers[0])?;
-    let primary = scene
+    may_replace(context, &restore.workers[0])?;
+    let primary = context
         .set
         .primary
         .as_ref()
-        .and_then(|it| scene.answer(it)?.gtid.as_ref());
+        .and_then(|it| context.answer(it)?.gtid.as_ref());
     if primary.is_none_or(|it| !it.executed.contains(&facts.gtid)) {
         return Err("the primary lacks transactions of the restored data: try again".to_owned());
     }
-    next.epoch = scene.set.epoch;
-    Ok(Some(scene.with_restore(
+    next.epoch = context.set.epoch;
+    Ok(Some(context.with_restore(
         next,
         EventKind::RestoreInstalling,
         "replaces the data of its tablet",
@@ -264,22 +271,22 @@ fn stage(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
 
 /// Starts a new lineage: the replica set is formed again from the tablets with restored data. The others are deleted.
 fn begin_lineage(
-    scene: &BackupContext<'_>,
+    context: &BackupContext<'_>,
     restore: Restore,
     gtid: &GtidSet,
 ) -> Result<Commit, String> {
-    let (state, epoch) = (scene.state, restore.epoch);
+    let (state, epoch) = (context.state, restore.epoch);
     let what = format!(
         "starts lineage {epoch} of {} at GTID set {gtid}",
-        scene.set.name
+        context.set.name
     );
-    let mut commit = scene.with_restore(restore.clone(), EventKind::RestoreInstalling, &what);
-    for alias in scene
+    let mut commit = context.with_restore(restore.clone(), EventKind::RestoreInstalling, &what);
+    for alias in context
         .tablets()
         .map(|it| &it.alias)
         .filter(|it| !restore.workers.contains(it))
     {
-        if scene.answer(alias).is_some() {
+        if context.answer(alias).is_some() {
             return Err(format!(
                 "{alias} appeared during the restore and may have newer data: check its data, then restore again"
             ));
@@ -298,19 +305,19 @@ fn begin_lineage(
             primary: restore.workers[0].clone(),
             kept: gtid.clone(),
         }],
-        ..ReplicaSet::forming(scene.set.name.clone(), scene.set.durability)
+        ..ReplicaSet::forming(context.set.name.clone(), context.set.durability)
     };
     let origin = Origin {
         lineage: restore.point.lineage,
         gtid: gtid.clone(),
     };
-    let policy = scene.policy.forked(epoch, origin, scene.now.unix_ms);
+    let policy = context.policy.forked(epoch, origin, context.now.unix_ms);
     commit.put(state, RecordValue::ReplicaSet(set));
     commit.put(state, RecordValue::BackupPolicy(policy));
     Ok(commit)
 }
 
-fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
+fn install(context: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
     let facts = restore
         .facts
         .as_ref()
@@ -320,16 +327,16 @@ fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
         restore
             .workers
             .iter()
-            .filter(|it| scene.state.tablets.contains_key(it))
+            .filter(|it| context.state.tablets.contains_key(it))
     };
     left().next().ok_or("its tablets were deleted")?;
     for worker in left() {
-        let is_installed = match outcome(scene, restore, worker) {
+        let is_installed = match outcome(context, restore, worker) {
             // Keeps waiting: giving up would let the replica set form from a mix of old and restored data.
             Err(_) if is_whole_set => false,
             outcome => outcome?.is_some(),
         };
-        let position = scene.answer(worker).and_then(|it| it.gtid.as_ref());
+        let position = context.answer(worker).and_then(|it| it.gtid.as_ref());
         let runs = position.is_some_and(|it| {
             it.executed == facts.gtid || !is_whole_set && it.executed.contains(&facts.gtid)
         });
@@ -337,10 +344,10 @@ fn install(scene: &BackupContext<'_>, restore: &Restore) -> RestoreStep {
             return Ok(None);
         }
     }
-    let mut commit = done(scene, restore, facts);
+    let mut commit = done(context, restore, facts);
     if is_whole_set {
         // The new lineage gets its own backup, so that the old lineage can expire.
-        commit.put(scene.state, RecordValue::Backup(scene.new_backup()));
+        commit.put(context.state, RecordValue::Backup(context.new_backup()));
     }
     Ok(Some(commit))
 }

@@ -68,34 +68,34 @@ pub fn expired<'a>(rules: &BackupRules, backups: &[&'a Backup]) -> Vec<&'a Backu
 }
 
 /// The earliest time for which the binary log archive is kept.
-pub fn log_from_ms(scene: &BackupContext<'_>) -> u64 {
-    let newest_ms = scene.newest_proven().map_or(0, Backup::time_ms);
-    newest_ms.saturating_sub(scene.policy.rules.log_ms)
+pub fn log_from_ms(context: &BackupContext<'_>) -> u64 {
+    let newest_ms = context.newest_proven().map_or(0, Backup::time_ms);
+    newest_ms.saturating_sub(context.policy.rules.log_ms)
 }
 
 /// Deletes the record of the oldest restore that has ended, if there are too many.
-pub(crate) fn forget_restore(scene: &BackupContext<'_>) -> Option<Commit> {
-    let ended = || scene.restores().filter(|it| !it.is_under_way());
+pub(crate) fn forget_restore(context: &BackupContext<'_>) -> Option<Commit> {
+    let ended = || context.restores().filter(|it| !it.is_under_way());
     let oldest = ended().next().filter(|_| ended().count() > ENDED_MAX)?;
-    let mut commit = scene.with_policy(|_| ());
+    let mut commit = context.with_policy(|_| ());
     commit.delete(
-        scene.state,
+        context.state,
         RecordKey::Restore(oldest.set.clone(), oldest.id.clone()),
     );
     Some(commit)
 }
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    if let Some(commit) = forget_restore(scene) {
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    if let Some(commit) = forget_restore(context) {
         return Some(commit);
     }
-    let backups: Vec<&Backup> = scene.backups().collect();
-    let backup = expired(&scene.policy.rules, &backups)
+    let backups: Vec<&Backup> = context.backups().collect();
+    let backup = expired(&context.policy.rules, &backups)
         .into_iter()
-        .find(|it| !scene.is_read(it))?;
+        .find(|it| !context.is_read(it))?;
     let deleting = Backup {
         state: BackupState::Deleting,
         ..backup.clone()
     };
-    Some(scene.with_backup(deleting, EventKind::BackupExpired, "has expired"))
+    Some(context.with_backup(deleting, EventKind::BackupExpired, "has expired"))
 }

@@ -19,27 +19,27 @@ pub fn next_ms(rules: &BackupRules, after_ms: u64) -> Option<u64> {
     Some(after_ms + every - (after_ms + every - rules.at_ms % every) % every)
 }
 
-pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
-    let rules = &scene.policy.rules;
-    if !scene.is_stable() || scene.backups().any(Backup::is_under_way) {
+pub(super) fn decide(context: &BackupContext<'_>) -> Option<Commit> {
+    let rules = &context.policy.rules;
+    if !context.is_stable() || context.backups().any(Backup::is_under_way) {
         return None;
     }
-    let newest = scene.backups().filter(|it| it.is_usable()).last();
+    let newest = context.backups().filter(|it| it.is_usable()).last();
     let is_due = next_ms(rules, newest.map_or(0, |it| it.asked_ms))
-        .is_some_and(|due| newest.is_none() || due <= scene.now.unix_ms);
+        .is_some_and(|due| newest.is_none() || due <= context.now.unix_ms);
     // After shards have moved here, their archive is useless without a backup, so one is due even without a schedule.
     let mut arrived =
-        moves::unfinished(scene.state).filter(|it| it.0.switched && it.1.is_of_shards());
-    let is_due =
-        is_due || newest.is_none() && rules.archive && arrived.any(|it| it.1.to == scene.set.name);
-    let has_just_failed = scene.backups().last().is_some_and(|it| {
+        moves::unfinished(context.state).filter(|it| it.0.switched && it.1.is_of_shards());
+    let is_due = is_due
+        || newest.is_none() && rules.archive && arrived.any(|it| it.1.to == context.set.name);
+    let has_just_failed = context.backups().last().is_some_and(|it| {
         it.state != BackupState::Verified
             && it.error.is_some()
-            && scene.age_ms(it.changed_ms) < AGAIN_MS.min(rules.every_ms.unwrap_or(AGAIN_MS))
+            && context.age_ms(it.changed_ms) < AGAIN_MS.min(rules.every_ms.unwrap_or(AGAIN_MS))
     });
     if is_due && !has_just_failed {
-        return Some(scene.with_backup(
-            scene.new_backup(),
+        return Some(context.with_backup(
+            context.new_backup(),
             EventKind::BackupAsked,
             "was started by the schedule",
         ));
@@ -47,13 +47,13 @@ pub(super) fn decide(scene: &BackupContext<'_>) -> Option<Commit> {
     let newest = newest.filter(|_| rules.archive || rules.every_ms.is_some())?;
     let is_stale = newest
         .verified_ms
-        .is_none_or(|at| scene.age_ms(at) > PROOF_MS);
-    (is_stale && scene.age_ms(newest.changed_ms) >= AGAIN_MS).then(|| {
+        .is_none_or(|at| context.age_ms(at) > PROOF_MS);
+    (is_stale && context.age_ms(newest.changed_ms) >= AGAIN_MS).then(|| {
         let again = Backup {
             state: BackupState::Verifying,
             failed_on: Vec::new(),
             ..newest.clone()
         };
-        scene.with_backup(again, EventKind::BackupChanged, "is due for a test restore")
+        context.with_backup(again, EventKind::BackupChanged, "is due for a test restore")
     })
 }

@@ -74,7 +74,7 @@ impl Core {
     }
 
     /// The context in which an operator's request about backups is validated.
-    pub fn desk(&self, now: Now) -> LeaderView<'_> {
+    pub fn leader_view(&self, now: Now) -> LeaderView<'_> {
         LeaderView {
             state: &self.state,
             members: &self.members,
@@ -84,13 +84,13 @@ impl Core {
     }
 
     fn keep_backups(&mut self, now: Now, set: &ReplicaSetName, effects: &mut Vec<Effect>) {
-        let Some(scene) = self.backups(set, now) else {
+        let Some(context) = self.backups(set, now) else {
             return;
         };
         // One proposal at a time for each store, because the limit on concurrent backups spans its replica sets.
-        let key = RecordKey::Store(scene.policy.store.clone());
+        let key = RecordKey::Store(context.policy.store.clone());
         if !self.proposals.contains_key(&key)
-            && let Some(commit) = backup::decide(&scene)
+            && let Some(commit) = backup::decide(&context)
         {
             self.propose(now, key, commit.changes, commit.events, effects);
         }

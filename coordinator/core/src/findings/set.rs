@@ -12,7 +12,7 @@ use vt_proto::{
 };
 
 use super::{About, ClusterView};
-use crate::backup::{self, Stocktaking};
+use crate::backup::{self, StoreScan};
 
 /// A write that takes longer than this is reported as stuck, not merely slow.
 const WRITES_WAIT_MS: u64 = 3_000;
@@ -191,10 +191,10 @@ fn writes_wait(set: &ReplicaSet, failure: &WriteFailure, about: &mut About<'_>) 
 pub(super) fn backups(
     sight: ClusterView<'_>,
     name: &ReplicaSetName,
-    stock: &dyn Fn(&ReplicaSetName) -> Stocktaking,
+    scan: &dyn Fn(&ReplicaSetName) -> StoreScan,
     about: &mut About<'_>,
 ) {
-    let Some(scene) = sight.core.backups(name, sight.status.now) else {
+    let Some(context) = sight.core.backups(name, sight.status.now) else {
         if sight
             .core
             .members()
@@ -211,7 +211,7 @@ pub(super) fn backups(
         }
         return;
     };
-    for alarm in backup::alarms(&scene, &stock(name)) {
+    for alarm in backup::alarms(&context, &scan(name)) {
         let (id, what) = match alarm.code.as_str() {
             "backup.overdue" => (Id::BackupOld, "has no recent backup"),
             "archive.gap" | "archive.behind" | "archive.diverged" => {

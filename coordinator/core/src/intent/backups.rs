@@ -42,12 +42,12 @@ pub enum BackupChange {
 
 impl<'a> LeaderView<'a> {
     /// The backup context of a replica set that is backed up, or was until it was deleted.
-    pub fn scene(&self, set: &ReplicaSetName) -> Result<BackupContext<'a>, Refusal> {
+    pub fn context(&self, set: &ReplicaSetName) -> Result<BackupContext<'a>, Refusal> {
         if !is_deleted(self.state, set) {
             the_set(self.state, Some(set))?;
         }
         match BackupContext::of(self.state, self.members, self.health, set, self.now) {
-            Some(scene) => Ok(scene),
+            Some(context) => Ok(context),
             None => missing(format!(
                 "replica set {set} has no backups: see `vtctl backup create --help`"
             )),
@@ -296,7 +296,7 @@ impl<'a> LeaderView<'a> {
                 now,
             },
         ) = (self.policy(&set, None)?, *self);
-        let scene = BackupContext {
+        let context = BackupContext {
             state,
             members,
             health,
@@ -304,7 +304,10 @@ impl<'a> LeaderView<'a> {
             set: &the_set(state, Some(&set))?.value,
             policy: &policy,
         };
-        if let Some(other) = scene.backups().find(|it| it.state == BackupState::Copying) {
+        if let Some(other) = context
+            .backups()
+            .find(|it| it.state == BackupState::Copying)
+        {
             return refuse(format!(
                 "backup {0} is under way: wait for it, or end it with `vtctl backup delete {0}`",
                 other.id
@@ -313,17 +316,17 @@ impl<'a> LeaderView<'a> {
         let backup = Backup {
             asked_tablet: tablet.cloned().or(named),
             allow_primary,
-            ..scene.new_backup()
+            ..context.new_backup()
         };
         if let Some(alias) = &backup.asked_tablet {
-            if !scene.tablets().any(|it| it.alias == *alias) {
+            if !context.tablets().any(|it| it.alias == *alias) {
                 return missing(format!("replica set {set} has no tablet {alias}"));
             }
-            if let Some(why) = backup::unfit(&scene, &backup, alias) {
+            if let Some(why) = backup::unfit(&context, &backup, alias) {
                 return refuse(format!("{alias} {why}"));
             }
         }
-        Ok(scene.with_backup(backup, EventKind::BackupAsked, "was requested"))
+        Ok(context.with_backup(backup, EventKind::BackupAsked, "was requested"))
     }
 
     pub fn change_backup(&self, id: &str, change: BackupChange) -> Result<Commit, Refusal> {
@@ -334,14 +337,14 @@ impl<'a> LeaderView<'a> {
         else {
             return missing(format!("there is no backup {id}: see `vtctl backup list`"));
         };
-        let scene = self.scene(&backup.set)?;
+        let context = self.context(&backup.set)?;
         let is_last =
-            backup.is_proven() && scene.backups().filter(|it| it.is_proven()).count() == 1;
+            backup.is_proven() && context.backups().filter(|it| it.is_proven()).count() == 1;
         let (kind, what) = match change {
             BackupChange::Verify if backup.copy.is_none() => {
                 return refuse(format!("backup {id} has no copy to verify"));
             }
-            BackupChange::Verify if scene.is_deleted() => {
+            BackupChange::Verify if context.is_deleted() => {
                 return refuse(format!(
                     "replica set {} was deleted, so no tablet can verify {id}: use `vtctl store check --read-all`, or restore a keyspace from it",
                     backup.set
@@ -370,7 +373,7 @@ impl<'a> LeaderView<'a> {
                     "backup {id} is pinned: run `vtctl backup unpin {id}` first"
                 ));
             }
-            BackupChange::Delete { .. } if scene.is_read(&backup) => {
+            BackupChange::Delete { .. } if context.is_read(&backup) => {
                 return refuse(format!(
                     "a restore is reading backup {id}: wait for it, or cancel it"
                 ));
@@ -386,7 +389,7 @@ impl<'a> LeaderView<'a> {
                 (EventKind::BackupDeleted, "was deleted")
             }
         };
-        Ok(scene.with_backup(backup, kind, what))
+        Ok(context.with_backup(backup, kind, what))
     }
 }
 

@@ -184,14 +184,14 @@ impl<'a> LeaderView<'a> {
             },
         };
         let check = |set| {
-            let scene = self.scene(set)?;
-            if let Some(other) = scene.restores().find(|it| it.is_under_way()) {
+            let context = self.context(set)?;
+            if let Some(other) = context.restores().find(|it| it.is_under_way()) {
                 return refuse(format!(
                     "restore {0} of {set} is under way: wait for it, or run `vtctl restore cancel {0}`",
                     other.id
                 ));
             }
-            Ok((scene, targets(&scene, wish).map_err(Refusal::invalid)?))
+            Ok((context, targets(&context, wish).map_err(Refusal::invalid)?))
         };
         sets.iter().map(check).collect()
     }
@@ -241,8 +241,8 @@ impl<'a> LeaderView<'a> {
             Some(side) => self.side_keyspace(side, planned, self.placed(side, &shards)?),
             None => Commit::default(),
         };
-        for (scene, workers) in self.check_restore(wish, &shards)? {
-            let set = &scene.policy.set;
+        for (context, workers) in self.check_restore(wish, &shards)? {
+            let set = &context.policy.set;
             let Some(point) = planned.points.get(set) else {
                 return refuse(format!(
                     "there is no restore plan for replica set {set}: try again"
@@ -265,15 +265,15 @@ impl<'a> LeaderView<'a> {
                 replace: wish.replace,
                 workers,
                 attempt: 0,
-                epoch: scene.set.epoch.max(planned.newest_epoch),
+                epoch: context.set.epoch.max(planned.newest_epoch),
                 asked_ms: now_ms,
                 changed_ms: now_ms,
                 facts: None,
                 error: None,
             };
-            commit.append(scene.with_restore(restore, EventKind::RestoreAsked, &what));
-            if scene.is_deleted() {
-                commit.append(retention::forget_restore(&scene).unwrap_or_default());
+            commit.append(context.with_restore(restore, EventKind::RestoreAsked, &what));
+            if context.is_deleted() {
+                commit.append(retention::forget_restore(&context).unwrap_or_default());
             }
         }
         commit
@@ -302,7 +302,7 @@ impl<'a> LeaderView<'a> {
             let mut today = self.state.shards_in(&side.keyspace).map(|it| &it.value);
             let home = today.find(|it| it.range.contains(range.bounds().0));
             let home = home.map_or(set, |it| &it.replica_set);
-            if self.scene(home).is_err() {
+            if self.context(home).is_err() {
                 return refuse(format!(
                     "{home} has to run the restore in place of {set}, but it has no backups: run `vtctl backup create {home}` first"
                 ));
@@ -353,8 +353,12 @@ impl<'a> LeaderView<'a> {
                 ..restore.clone()
             };
             let host = retired::host(self.state, restore).unwrap_or(&restore.set);
-            let scene = self.scene(host).or_else(|_| self.scene(&restore.set))?;
-            commit.append(scene.with_restore(cancelled, EventKind::RestoreFailed, "is cancelled"));
+            let context = self.context(host).or_else(|_| self.context(&restore.set))?;
+            commit.append(context.with_restore(
+                cancelled,
+                EventKind::RestoreFailed,
+                "is cancelled",
+            ));
         }
         if commit.changes.is_empty() {
             return missing(format!(
@@ -377,14 +381,14 @@ fn recall_deleted_home(state: &State, shards: &mut [Shard], set: &ReplicaSetName
 }
 
 /// The tablets whose data are replaced.
-fn targets(scene: &BackupContext<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
+fn targets(context: &BackupContext<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, String> {
     let targets = match &wish.what {
         What::Side(_) => Vec::new(),
-        What::Tablet(alias) => backup::may_replace(scene, alias).map(|()| vec![alias.clone()])?,
-        What::ReplicaSet(_) => whole_set(scene, wish.accept_loss)?,
+        What::Tablet(alias) => backup::may_replace(context, alias).map(|()| vec![alias.clone()])?,
+        What::ReplicaSet(_) => whole_set(context, wish.accept_loss)?,
     };
     for alias in &targets {
-        let Some(report) = scene.answer(alias).filter(|it| it.tasks.is_some()) else {
+        let Some(report) = context.answer(alias).filter(|it| it.tasks.is_some()) else {
             return Err(format!(
                 "the agent of {alias} does not accept restore tasks: start or upgrade it"
             ));
@@ -398,24 +402,24 @@ fn targets(scene: &BackupContext<'_>, wish: &Wish) -> Result<Vec<TabletAlias>, S
     Ok(targets)
 }
 
-fn whole_set(scene: &BackupContext<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
-    let set = &scene.policy.set;
-    let (present, absent): (Vec<_>, Vec<_>) = scene
+fn whole_set(context: &BackupContext<'_>, accept_loss: bool) -> Result<Vec<TabletAlias>, String> {
+    let set = &context.policy.set;
+    let (present, absent): (Vec<_>, Vec<_>) = context
         .tablets()
-        .partition(|it| scene.answer(&it.alias).is_some());
+        .partition(|it| context.answer(&it.alias).is_some());
     let (count, needed) = (
         present
             .iter()
             .filter(|it| it.kind == TabletKind::Replica)
             .count(),
-        scene.set.durability.acks() as usize + 1,
+        context.set.durability.acks() as usize + 1,
     );
     if count < needed {
         return Err(format!(
             "replica set {set} needs {needed} tablets of kind replica, and {count} answer: start their agents"
         ));
     }
-    if restored::is_unknown(scene.set) {
+    if restored::is_unknown(context.set) {
         return Err(format!(
             "the coordinators still wait for the tablets of {set}: start them, or delete lost ones with `vtctl tablet delete --accept-loss`"
         ));

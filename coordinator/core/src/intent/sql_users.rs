@@ -4,7 +4,7 @@
 use vt_proto::{
     user::{Rights, User},
     wire::{
-        AlterVschema, ChangeKeyspace, session_question::What, start_workflow_request::Kind,
+        AlterVschema, ChangeKeyspace, agent_request::What, start_workflow_request::Kind,
         workflow_question::What as Workflow,
     },
 };

@@ -15,7 +15,7 @@ use vt_proto::{
 
 use super::*;
 use crate::{
-    backup::{BackupContext, Commit, Finding, Stocktaking, retention::expired},
+    backup::{BackupContext, Commit, Finding, StoreScan, retention::expired},
     intent::{
         backups::{BackupChange, LeaderView},
         restores::{Planned, What, Wish},
@@ -38,9 +38,9 @@ impl Stage {
     fn backed_up() -> Self {
         let mut stage = Self::stable_in(format::BACKUPS);
         stage.now.unix_ms = 20_000 * DAY_MS;
-        stage.wish(|desk| desk.add_store(&store())).unwrap();
+        stage.wish(|leader| leader.add_store(&store())).unwrap();
         stage
-            .wish(|desk| desk.set_rules(&[set_name(0)], None, |it| it.every_ms = Some(DAY_MS)))
+            .wish(|leader| leader.set_rules(&[set_name(0)], None, |it| it.every_ms = Some(DAY_MS)))
             .unwrap();
         for index in 0..3 {
             let archive = ArchiveReport {
@@ -68,7 +68,7 @@ impl Stage {
         &mut self,
         make: impl Fn(LeaderView<'_>) -> Result<Commit, Refusal>,
     ) -> Result<Revision, Refusal> {
-        let commit = make(self.core.desk(self.now))?;
+        let commit = make(self.core.leader_view(self.now))?;
         self.submit(commit.into_command(&format!("wish-{}", self.index)))
     }
 
@@ -78,12 +78,12 @@ impl Stage {
         self.pass(600, &[]);
     }
 
-    fn scene(&self) -> BackupContext<'_> {
+    fn context(&self) -> BackupContext<'_> {
         self.core.backups(&set_name(0), self.now).unwrap()
     }
 
     fn states(&self) -> Vec<BackupState> {
-        self.scene().backups().map(|it| it.state).collect()
+        self.context().backups().map(|it| it.state).collect()
     }
 
     /// A tablet's backup jobs as its agent receives them, after conversion to protobuf and back.
@@ -137,7 +137,7 @@ impl Stage {
             replace,
             accept_loss,
         };
-        self.wish(|desk| desk.start_restore(&wish, &planned))
+        self.wish(|leader| leader.start_restore(&wish, &planned))
     }
 }
 
@@ -159,7 +159,7 @@ fn the_log_format_is_raised_only_when_the_first_backup_store_is_added() {
     }
     let add = |upgraded: &[u64]| {
         let core = &stage.core;
-        let commit = core.desk(stage.now).add_store(&store()).unwrap();
+        let commit = core.leader_view(stage.now).add_store(&store()).unwrap();
         let understood = |id| upgraded.contains(&id).then_some(format::BACKUPS);
         intent::within_format(
             core.state(),
@@ -186,10 +186,10 @@ fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
     );
     stage.later(2 * HOUR_MS);
     assert_eq!(stage.states(), [BackupState::Verified]);
-    let id = stage.scene().newest_proven().unwrap().id.clone();
+    let id = stage.context().newest_proven().unwrap().id.clone();
     assert!(
         stage
-            .wish(|desk| desk.change_backup(&id, BackupChange::Delete { force: false }))
+            .wish(|leader| leader.change_backup(&id, BackupChange::Delete { force: false }))
             .is_err()
     );
     stage.later(HOUR_MS);
@@ -200,7 +200,7 @@ fn a_backup_is_copied_verified_and_due_again_without_a_new_generation() {
     let read = codec::decode_state(&codec::encode_state(stage.core.state())).unwrap();
     assert!(read.records().eq(stage.core.state().records()));
     stage.later(DAY_MS);
-    let alarms = backup::alarms(&stage.scene(), &Stocktaking::default());
+    let alarms = backup::alarms(&stage.context(), &StoreScan::default());
     assert!(
         alarms
             .iter()
@@ -218,8 +218,8 @@ fn a_large_running_backup_gets_more_time_before_it_is_overdue() {
     }
     for (ms, is_overdue) in [(DAY_MS + 10 * HOUR_MS, false), (7 * HOUR_MS, true)] {
         stage.later(ms);
-        assert!(stage.scene().backups().any(Backup::is_under_way));
-        let alarms = backup::alarms(&stage.scene(), &Stocktaking::default());
+        assert!(stage.context().backups().any(Backup::is_under_way));
+        let alarms = backup::alarms(&stage.context(), &StoreScan::default());
         assert_eq!(
             alarms.iter().any(|it| it.code == "backup.overdue"),
             is_overdue
@@ -257,16 +257,16 @@ fn a_switchover_takes_priority_over_a_running_backup() {
     stage.submit(asked.unwrap()).unwrap();
     assert_eq!(stage.jobs(2), []);
     stage.pass(100, &[]);
-    assert_eq!(stage.scene().backups().next().unwrap().worker, None);
+    assert_eq!(stage.context().backups().next().unwrap().worker, None);
 }
 
 #[test]
 fn archiving_and_then_the_backup_job_move_away_from_a_silent_tablet() {
     let mut stage = Stage::backed_up();
-    assert_eq!(stage.scene().policy.archiver, Some(alias(2)));
+    assert_eq!(stage.context().policy.archiver, Some(alias(2)));
     stage.reports.remove(&2);
     stage.pass(11_000, &[]);
-    assert_eq!(stage.scene().policy.archiver, Some(alias(1)));
+    assert_eq!(stage.context().policy.archiver, Some(alias(1)));
     stage.pass(50_000, &[]);
     stage.later(3_000);
     assert_eq!((stage.jobs(1).len(), stage.jobs(2).len()), (1, 0));
@@ -276,7 +276,7 @@ fn archiving_and_then_the_backup_job_move_away_from_a_silent_tablet() {
 fn an_archive_gap_starts_one_backup_which_waits_for_garbage_collection() {
     let mut stage = Stage::proven();
     let note = |stage: &mut Stage, finding| {
-        let commit = backup::note(&stage.scene(), finding)?;
+        let commit = backup::note(&stage.context(), finding)?;
         stage.wish(|_| Ok(commit.clone())).ok()
     };
     note(&mut stage, Finding::CollectionBegins).unwrap();
@@ -358,7 +358,7 @@ fn a_restore_that_fails_leaves_the_set_as_it_was() {
     stage.end_jobs(0, None);
     stage.end_jobs(1, Some("restore.room"));
     assert_eq!(
-        stage.scene().restores().next().unwrap().state,
+        stage.context().restores().next().unwrap().state,
         RestoreState::Failed
     );
     assert_eq!((stage.set(0), stage.jobs(0)), (&before, Vec::new()));
@@ -393,8 +393,8 @@ fn a_failover_with_accepted_loss_keeps_the_lost_transactions_in_the_archive() {
             stage.pass(50, &[0]);
         }
         assert!(reigns > 0, "{:?}", stage.set(0));
-        let scene = stage.scene();
-        let backups = scene.backups().map(|it| (it.lineage, it.state));
+        let context = stage.context();
+        let backups = context.backups().map(|it| (it.lineage, it.state));
         assert!(backups.eq([(0, BackupState::Verified), (2, BackupState::Copying)]));
         // The deleted tablet is refused, so that a clone of the new primary does not overwrite its data.
         stage.reports.insert(2, old);
@@ -425,7 +425,7 @@ fn a_restored_set_forms_only_of_restored_data_and_refuses_its_old_hosts() {
     for index in [1, 0] {
         stage.pass(11_000, &[]);
         assert_eq!(
-            (&stage.set(0).phase, stage.scene().policy.lineage),
+            (&stage.set(0).phase, stage.context().policy.lineage),
             (&Phase::Forming, 9)
         );
         let told = stage.core.publisher.last().unwrap();

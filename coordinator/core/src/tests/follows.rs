@@ -37,20 +37,23 @@ impl Stage {
         &mut self,
         make: impl Fn(intent::backups::LeaderView<'_>, &str) -> Result<Command, Refusal>,
     ) -> Result<(), String> {
-        let made = make(self.core.desk(self.now), &format!("asked-{}", self.index));
+        let made = make(
+            self.core.leader_view(self.now),
+            &format!("asked-{}", self.index),
+        );
         let done = made.and_then(|command| self.submit(command));
         done.map(drop).map_err(|refusal| refusal.to_string())
     }
 
     fn open(&mut self) -> Result<(), String> {
         self.everybody_reports();
-        self.at_desk(|desk, id| desk.open_following(&set_name(0), id))
+        self.at_desk(|leader, id| leader.open_following(&set_name(0), id))
     }
 
     fn level() -> Self {
         let mut stage = Self::new_set();
         stage
-            .at_desk(|desk, id| desk.follow(&asked(None), id))
+            .at_desk(|leader, id| leader.follow(&asked(None), id))
             .unwrap();
         (0..3).for_each(|index| stage.position(index, "B:1-7,C:1", "B:1-7,C:1"));
         stage.all(|it| {
@@ -118,13 +121,15 @@ fn a_following_set_opens_only_when_all_tablets_reached_the_same_final_position()
 fn the_primary_stays_until_every_tablet_has_the_dump() {
     let mut stage = Stage::new_set();
     let mut follow = asked(Some(Position::Gtids(gtids("B:1-5"))));
-    stage.at_desk(|desk, id| desk.follow(&follow, id)).unwrap();
+    stage
+        .at_desk(|leader, id| leader.follow(&follow, id))
+        .unwrap();
     assert_eq!(stage.set(0).phase, Phase::Stable);
     assert!(stage.open().unwrap_err().contains("not imported"));
     let other = asked(Some(Position::Gtids(gtids("B:1-6"))));
     assert!(
         stage
-            .at_desk(|desk, id| desk.follow(&other, id))
+            .at_desk(|leader, id| leader.follow(&other, id))
             .unwrap_err()
             .contains("differ")
     );
@@ -138,7 +143,7 @@ fn the_primary_stays_until_every_tablet_has_the_dump() {
         (0..3).for_each(|index| stage.position(index, has, has));
         stage.everybody_reports();
         let found = stage
-            .at_desk(|desk, id| desk.follow(&follow, id))
+            .at_desk(|leader, id| leader.follow(&follow, id))
             .err()
             .unwrap_or_default();
         assert!(found.contains(refusal), "{found}");
@@ -152,8 +157,8 @@ fn the_primary_stays_until_every_tablet_has_the_dump() {
 #[test]
 fn a_set_with_keyspaces_cannot_follow_and_forgetting_a_follow_leaves_no_keyspace() {
     let mut stage = Stage::level();
-    let create = |desk: intent::backups::LeaderView<'_>, id: &str| {
-        intent::create_keyspace(desk.state, &"live".parse().unwrap(), None, id, desk.now)
+    let create = |leader: intent::backups::LeaderView<'_>, id: &str| {
+        intent::create_keyspace(leader.state, &"live".parse().unwrap(), None, id, leader.now)
     };
     assert!(
         stage
@@ -162,12 +167,12 @@ fn a_set_with_keyspaces_cannot_follow_and_forgetting_a_follow_leaves_no_keyspace
             .contains("follows an old server")
     );
     stage
-        .at_desk(|desk, id| desk.forget_following(&set_name(0), id))
+        .at_desk(|leader, id| leader.forget_following(&set_name(0), id))
         .unwrap();
     assert!(stage.core.state().keyspaces.is_empty());
     stage.at_desk(create).unwrap();
     let refusal = stage
-        .at_desk(|desk, id| desk.follow(&asked(None), id))
+        .at_desk(|leader, id| leader.follow(&asked(None), id))
         .unwrap_err();
     assert!(refusal.contains("holds keyspace live"), "{refusal}");
 }
@@ -179,7 +184,10 @@ fn has_password(bytes: &[u8]) -> bool {
 #[test]
 fn no_log_entry_state_or_backup_contains_the_followed_servers_password() {
     let stage = Stage::level();
-    let command = stage.core.desk(stage.now).follow(&asked(None), "again");
+    let command = stage
+        .core
+        .leader_view(stage.now)
+        .follow(&asked(None), "again");
     assert!(!has_password(&codec::encode_command(&command.unwrap())));
     assert!(!has_password(&codec::encode_state(stage.core.state())));
     // A record with the password in it, as an earlier version stored it.

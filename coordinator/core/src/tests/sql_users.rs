@@ -2,7 +2,7 @@
 
 use vt_proto::{
     user::{PasswordHashes, User},
-    wire::{self, session_question::What, start_workflow_request, workflow_question},
+    wire::{self, agent_request::What, start_workflow_request, workflow_question},
     workflow::{Kind, Sharding, Workflow},
 };
 

@@ -57,9 +57,9 @@ impl Backups {
         // Waits for the archive to catch up: an operator may ask for a restore right after dropping a table.
         let sets = loop {
             let (wish, backup) = (wish.clone(), backup.clone());
-            let sets = self.read(move |desk| {
-                let shards = desk.shards_at(&wish, time_ms, backup.as_deref())?;
-                let sets = desk.check_restore(&wish, &shards)?;
+            let sets = self.read(move |leader| {
+                let shards = leader.shards_at(&wish, time_ms, backup.as_deref())?;
+                let sets = leader.check_restore(&wish, &shards)?;
                 let facts = |it| (Ledger::of(it), schemas(it, &shards), is_behind(it, now_ms));
                 Ok(Vec::from_iter(sets.iter().map(|it| facts(&it.0))))
             });
@@ -88,12 +88,12 @@ impl Backups {
         }
         let scope = scope(&wish, &aim, sets.len() > 1 || request.with_all_replica_sets);
         let accepts_partial_commits = request.accept_partial_commits;
-        let read = self.read(move |desk| {
+        let read = self.read(move |leader| {
             let split = match &wish.what {
-                What::ReplicaSet(set) => split_by_restore(desk.state, set),
+                What::ReplicaSet(set) => split_by_restore(leader.state, set),
                 What::Side(_) | What::Tablet(_) => Vec::new(),
             };
-            let agreement = scope.and_then(|it| agreement(desk, it, accepts_partial_commits));
+            let agreement = scope.and_then(|it| agreement(leader, it, accepts_partial_commits));
             Ok((split, agreement))
         });
         let (split, agreement) = read.await?;
@@ -117,7 +117,7 @@ impl Backups {
     ) -> Result<(), Status> {
         while Instant::now() < deadline {
             let (set, wanted) = (set.clone(), wanted.clone());
-            let waits = self.read(move |desk| Ok(is_just_ahead(&desk.scene(&set)?, &wanted)));
+            let waits = self.read(move |leader| Ok(is_just_ahead(&leader.context(&set)?, &wanted)));
             if !waits.await? {
                 break;
             }
@@ -140,14 +140,14 @@ impl Backups {
         match wish.what.clone() {
             What::Side(side) => {
                 let points = planned.clone();
-                let parts = self.read(move |desk| {
-                    Ok(match points.layout(desk.state, &side.keyspace)?.vschema {
+                let parts = self.read(move |leader| {
+                    Ok(match points.layout(leader.state, &side.keyspace)?.vschema {
                         Some(past) => side_vschema::of(
                             past.iter().map(|it| (it.0.as_str(), it.1.as_str())),
                             &side.tables,
                         ),
                         None => side_vschema::of(
-                            vschema::parts(desk.state, &side.keyspace),
+                            vschema::parts(leader.state, &side.keyspace),
                             &side.tables,
                         ),
                     })
@@ -156,7 +156,7 @@ impl Backups {
             }
             What::ReplicaSet(set) => {
                 let ledger = self
-                    .read(move |desk| Ok(Ledger::of(&desk.scene(&set)?)))
+                    .read(move |leader| Ok(Ledger::of(&leader.context(&set)?)))
                     .await?;
                 planned.newest_epoch = apart(PLAN_LIMIT, Box::pin(ledger.newest_epoch()))
                     .await
@@ -164,8 +164,8 @@ impl Backups {
             }
             What::Tablet(_) => {}
         }
-        self.write(request.request_id, move |desk| {
-            desk.start_restore(&wish, &planned)
+        self.write(request.request_id, move |leader| {
+            leader.start_restore(&wish, &planned)
         })
         .await
     }
@@ -173,15 +173,15 @@ impl Backups {
 
 /// The data needed to restore consistently across replica sets. None in a cluster of one replica set.
 fn agreement(
-    desk: LeaderView<'_>,
+    leader: LeaderView<'_>,
     scope: Scope,
     accepts_partial_commits: bool,
 ) -> Option<Agreement> {
-    let policies = &desk.state.backup_policies;
-    let scenes = policies.keys().filter_map(|it| desk.scene(it).ok());
-    (desk.state.replica_sets.len().max(policies.len()) > 1).then(|| Agreement {
+    let policies = &leader.state.backup_policies;
+    let contexts = policies.keys().filter_map(|it| leader.context(it).ok());
+    (leader.state.replica_sets.len().max(policies.len()) > 1).then(|| Agreement {
         scope,
-        ledgers: scenes.map(|it| Ledger::of(&it)).collect(),
+        ledgers: contexts.map(|it| Ledger::of(&it)).collect(),
         accepts_partial_commits,
     })
 }
@@ -201,23 +201,23 @@ fn scope(wish: &Wish, aim: &Aim, is_one_of_several: bool) -> Option<Scope> {
 }
 
 /// Whether the set has a primary whose writes until `now_ms` are yet to be archived.
-fn is_behind(scene: &BackupContext<'_>, now_ms: u64) -> bool {
-    let is_written = scene.policy.rules.archive && scene.set.primary.is_some();
-    is_written && scene.archive().is_none_or(|it| it.fresh_ms < now_ms)
+fn is_behind(context: &BackupContext<'_>, now_ms: u64) -> bool {
+    let is_written = context.policy.rules.archive && context.set.primary.is_some();
+    is_written && context.archive().is_none_or(|it| it.fresh_ms < now_ms)
 }
 
 /// Whether the archive lacks so few GTIDs of `wanted` that they may be write probes that are not archived yet.
-fn is_just_ahead(scene: &BackupContext<'_>, wanted: &GtidSet) -> bool {
-    let lacking = scene
+fn is_just_ahead(context: &BackupContext<'_>, wanted: &GtidSet) -> bool {
+    let lacking = context
         .archive()
         .map(|it| wanted.subtract(&it.archived).count());
     lacking.is_some_and(|count| (1..=PROBES_MAX).contains(&count))
 }
 
-fn schemas(scene: &BackupContext<'_>, shards: &[Shard]) -> Vec<String> {
+fn schemas(context: &BackupContext<'_>, shards: &[Shard]) -> Vec<String> {
     let here = shards
         .iter()
-        .filter(|it| it.replica_set == scene.policy.set);
+        .filter(|it| it.replica_set == context.policy.set);
     here.map(Shard::schema_name).collect()
 }
 

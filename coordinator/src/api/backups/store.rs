@@ -44,10 +44,10 @@ impl Backups {
         let asked = record.clone();
         // The request is checked against the records and the log format before the store is touched.
         let known = self.node.read(true, move |core, status| {
-            let desk = core.desk(status.now);
-            within_format(core, status, desk.add_store(&asked)?.into_command(""))?;
-            let old = desk.store(Some(&asked.name)).ok().cloned();
-            Ok::<_, Refusal>((desk.state.cluster_id.clone(), old))
+            let leader = core.leader_view(status.now);
+            within_format(core, status, leader.add_store(&asked)?.into_command(""))?;
+            let old = leader.store(Some(&asked.name)).ok().cloned();
+            Ok::<_, Refusal>((leader.state.cluster_id.clone(), old))
         });
         let known = known.await.map_err(error::of_read)?;
         let (cluster_id, old) = known.map_err(|refusal| error::of_refusal(&refusal))?;
@@ -62,7 +62,7 @@ impl Backups {
             .map_err(of_store)?;
         record.key_id = store.key_id().map(str::to_owned);
         let written = self
-            .write(request.request_id, move |desk| desk.add_store(&record))
+            .write(request.request_id, move |leader| leader.add_store(&record))
             .await?;
         if let Some(id) = old
             .and_then(|it| it.key_id)
@@ -87,9 +87,9 @@ impl Backups {
         request: wire::TendStoreRequest,
     ) -> Result<wire::TendStoreResponse, Status> {
         let name = valid(parse_unless_empty("name", &request.name))?;
-        let known = self.read(move |desk| {
-            let store = desk.store(name.as_ref())?;
-            let policies = desk
+        let known = self.read(move |leader| {
+            let store = leader.store(name.as_ref())?;
+            let policies = leader
                 .state
                 .backup_policies
                 .values()

@@ -16,8 +16,8 @@ use vt_coordinator_core::{
 use vt_proto::{
     ids::UserName,
     wire::{
-        AlterVschema, ChangeKeyspace, Inspect, SessionAnswers, SessionQuestion,
-        session_question::What, workflow_question::What as Workflow,
+        AgentAnswers, AgentRequest, AlterVschema, ChangeKeyspace, Inspect, agent_request::What,
+        workflow_question::What as Workflow,
     },
 };
 use vt_tls::listen::Peer;
@@ -78,7 +78,7 @@ fn name<T: FromStr<Err: ToString>>(text: &str) -> Result<T, Refusal> {
 }
 
 impl SqlUserRequests {
-    pub(super) async fn answer(&self, question: SessionQuestion) -> Result<SessionAnswers, Status> {
+    pub(super) async fn answer(&self, question: AgentRequest) -> Result<AgentAnswers, Status> {
         let what = match question.what {
             // It only empties caches, and needs no user.
             Some(What::TablesChanged(_)) => {
@@ -86,7 +86,7 @@ impl SqlUserRequests {
             }
             Some(what) => what,
             // An unknown request from a newer router. The empty answer tells it that nothing was done.
-            None => return Ok(SessionAnswers::default()),
+            None => return Ok(AgentAnswers::default()),
         };
         let (user, audit) = (question.user.parse::<UserName>().ok(), audit_of(&what));
         let serving = self.serve(user.clone(), question.is_administrator, what);
@@ -104,7 +104,7 @@ impl SqlUserRequests {
         name: Option<UserName>,
         is_administrator: bool,
         what: What,
-    ) -> Result<SessionAnswers, Status> {
+    ) -> Result<AgentAnswers, Status> {
         let name =
             name.ok_or_else(|| Status::permission_denied("the request names no SQL user"))?;
         let user = self.find(&name).await?;
@@ -120,19 +120,19 @@ impl SqlUserRequests {
             Refusal::Invalid { reason } => Status::permission_denied(reason),
             other => error::of_refusal(&other),
         })?;
-        let done = |()| SessionAnswers {
+        let done = |()| AgentAnswers {
             is_done: true,
-            ..SessionAnswers::default()
+            ..AgentAnswers::default()
         };
         match what {
             What::AlterVschema(change) => self.alter_vschema(change, name).await.map(done),
             What::ChangeKeyspace(change) => self.change_keyspace(change, name).await.map(done),
-            What::Workflow(question) => Ok(SessionAnswers {
+            What::Workflow(question) => Ok(AgentAnswers {
                 workflow: Some(self.service.workflows.answer(&user, question).await?),
-                ..SessionAnswers::default()
+                ..AgentAnswers::default()
             }),
             what => {
-                let question = SessionQuestion {
+                let question = AgentRequest {
                     id: 0,
                     user: name.to_string(),
                     is_administrator: is_administrator && user.is_administrator(),

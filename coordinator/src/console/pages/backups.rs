@@ -26,11 +26,11 @@ pub fn page(view: &View<'_>) -> Page {
     let is_own =
         |it: &Finding| [RestoreGap, BackupOld, BackupTrouble, NotBackedUp].contains(&it.id);
     let shows = |set: &ReplicaSetName| view.shows(|| set.to_string());
-    let scenes = state
+    let contexts = state
         .replica_sets
         .keys()
         .filter_map(|it| view.sight.core.backups(it, view.sight.status.now));
-    let proven = scenes.filter(|it| it.newest_proven().is_some()).count();
+    let proven = contexts.filter(|it| it.newest_proven().is_some()).count();
     let mut backups: Vec<_> = state
         .backups
         .values()
@@ -77,9 +77,9 @@ pub fn page(view: &View<'_>) -> Page {
 }
 
 fn row(view: &View<'_>, set: &ReplicaSetName) -> Markup {
-    let scene = view.sight.core.backups(set, view.sight.status.now);
-    let known = scene
-        .map(|it| of_set(&it, &(view.stock)(set)))
+    let context = view.sight.core.backups(set, view.sight.status.now);
+    let known = context
+        .map(|it| of_set(&it, &(view.scan)(set)))
         .unwrap_or_default();
     html! {
         th scope="row" { (link("replica-set", set)) }

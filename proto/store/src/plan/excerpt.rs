@@ -6,8 +6,8 @@ use vt_proto::gtid::GtidSet;
 use super::{INDEXES_AT_ONCE, unreachable};
 use crate::{
     error::Result,
+    prefix::StorePrefix,
     segment::{Segment, Transaction},
-    shelf::Shelf,
     store::Store,
 };
 
@@ -31,10 +31,10 @@ pub struct Excerpt {
 impl Excerpt {
     pub async fn find(
         store: &Store,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         (from_us, until_us): (u64, u64),
     ) -> Result<Excerpt> {
-        let history = store.history(shelf).await?;
+        let history = store.history(prefix).await?;
         let stretches = || history.stretches.iter();
         let mut excerpt = Excerpt {
             archived_until_us: stretches().map(|it| it.until_us).max().unwrap_or(0),
@@ -68,7 +68,7 @@ impl Excerpt {
         if excerpt.names.len() > SEGMENTS_MAX {
             return unreachable(format!(
                 "more than {SEGMENTS_MAX} archive segments of {} would have to be read",
-                shelf.set
+                prefix.set
             ));
         }
         Ok(excerpt)

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     error::{Result, StoreError},
+    prefix::StorePrefix,
     segment::Transaction,
-    shelf::Shelf,
     store::Store,
 };
 
@@ -69,7 +69,7 @@ impl Store {
     /// several shards, returns its first execution. After `limit` the search fails, and reports how far back it got.
     pub async fn find_statement(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         text: &str,
         schemas: &[String],
         limit: Duration,
@@ -80,7 +80,7 @@ impl Store {
             ));
         };
         let (begun, pattern) = (Instant::now(), &pattern);
-        let history = self.history(shelf).await?;
+        let history = self.history(prefix).await?;
         let mut parts = Parts {
             schemas,
             ..Parts::default()

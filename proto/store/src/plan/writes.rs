@@ -35,7 +35,7 @@ impl Plan {
         if !self.exact {
             return Ok((None, None));
         }
-        let history = store.history(&self.shelf).await?;
+        let history = store.history(&self.prefix).await?;
         let last = Box::pin(self.nearest_write(&history, store, schemas, true)).await;
         let next = Box::pin(self.nearest_write(&history, store, schemas, false)).await;
         Ok((

@@ -45,10 +45,13 @@ fn write_file(path: &Path, bytes: &[u8]) {
 }
 
 /// Writes a stream in which transaction n is committed at second n and has its own segment. Returns the segment names.
-fn write_stream(bed: &Bed, behind: u64, length: u64) -> Vec<String> {
+fn write_stream(testbed: &Testbed, behind: u64, length: u64) -> Vec<String> {
     next_millisecond();
     let position = set(&format!("A:1-{behind}"));
-    let mut writer = bed.store.segment_writer(&bed.shelf, 1, &position).unwrap();
+    let mut writer = testbed
+        .store
+        .segment_writer(&testbed.prefix, 1, &position)
+        .unwrap();
     let mut names = Vec::new();
     for number in behind + 1..=behind + length {
         let transaction = Transaction {
@@ -65,19 +68,19 @@ fn write_stream(bed: &Bed, behind: u64, length: u64) -> Vec<String> {
             }],
             events: vec![0],
         });
-        write_file(&bed.path(&object.name), &object.bytes);
+        write_file(&testbed.path(&object.name), &object.bytes);
         names.push(object.name);
     }
     names
 }
 
 /// Generates a store with daily backups. Packs are sparse files, and in the newest map every other page begins a run.
-async fn generate(gigabytes: u64, days: u64) -> Bed {
-    let bed = Bed::new().await;
+async fn generate(gigabytes: u64, days: u64) -> Testbed {
+    let testbed = Testbed::new().await;
     let mut packs = Vec::new();
     for number in 0..pack_count(gigabytes) {
         let id = format!("{:013}-{number:016x}", 1);
-        let path = bed.path(&bed.shelf.pack_name(&id).unwrap());
+        let path = testbed.path(&testbed.prefix.pack_name(&id).unwrap());
         write_file(&path, &[]);
         fs::File::create(path).unwrap().set_len(PACK_BYTES).unwrap();
         packs.push(PackName {
@@ -107,14 +110,14 @@ async fn generate(gigabytes: u64, days: u64) -> Bed {
             packs: packs.clone(),
             files: vec![file],
         };
-        let manifest = bed.manifest(end, &format!("A:1-{end}"));
-        bed.store.finish_backup(&manifest, map).await.unwrap();
+        let manifest = testbed.manifest(end, &format!("A:1-{end}"));
+        testbed.store.finish_backup(&manifest, map).await.unwrap();
         for _ in 0..STREAMS_PER_DAY {
-            write_stream(&bed, end, stream_length());
+            write_stream(&testbed, end, stream_length());
             end += stream_length();
         }
     }
-    bed
+    testbed
 }
 
 /// Simulates twelve hours of the leader's housekeeping. Returns its number of requests, excluding the first poll's.
@@ -126,13 +129,13 @@ async fn lead(folder: &Path) -> u64 {
     };
     let store = Store::open(&config, None).await.unwrap();
     let store = store.with_catalog(&Catalog::default());
-    let shelf = store.shelves().await.unwrap().remove(0);
-    let first = store.coverage(&shelf).await.unwrap();
+    let prefix = store.prefixes().await.unwrap().remove(0);
+    let first = store.coverage(&prefix).await.unwrap();
     assert!(first.gaps.is_empty() && first.from_ms == Some(1000));
     let before = store.requests();
     for _ in 0..LOOKS {
-        assert!(!store.backups(&shelf).await.unwrap().is_empty());
-        assert_eq!(store.coverage(&shelf).await.unwrap(), first);
+        assert!(!store.backups(&prefix).await.unwrap().is_empty());
+        assert_eq!(store.coverage(&prefix).await.unwrap(), first);
     }
     // The first day has expired.
     let day = STREAMS_PER_DAY * stream_length();
@@ -142,9 +145,9 @@ async fn lead(folder: &Path) -> u64 {
         log_from_ms: (day + 1) * 1000,
         dry_run: false,
     };
-    let marked = store.collect(&shelf, &order).await.unwrap().marked;
+    let marked = store.collect(&prefix, &order).await.unwrap().marked;
     assert!((day - 2..=day).contains(&marked), "{marked} of {day}");
-    let checked = store.check(&shelf, false, &Progress::default()).await;
+    let checked = store.check(&prefix, false, &Progress::default()).await;
     assert_eq!(checked.unwrap().problems, [""; 0]);
     store.requests() - before
 }
@@ -156,16 +159,16 @@ fn peak_kib() -> u64 {
 }
 
 /// Runs the housekeeping in a separate process, and returns its request count and peak memory in KiB.
-fn measure(bed: &Bed) -> (u64, u64) {
+fn measure(testbed: &Testbed) -> (u64, u64) {
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", "--ignored", THIS_TEST])
-        .env(MEASURED, bed.folder.path())
+        .env(MEASURED, testbed.folder.path())
         .env("MALLOC_ARENA_MAX", "1")
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}");
-    let figures = fs::read(bed.folder.path().join("figures")).unwrap();
+    let figures = fs::read(testbed.folder.path().join("figures")).unwrap();
     serde_json::from_slice(&figures).unwrap()
 }
 
@@ -196,25 +199,28 @@ fn the_leaders_requests_and_memory_stay_bounded_for_a_large_store() {
 
 #[tokio::test]
 async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() {
-    let bed = Bed::new().await;
+    let testbed = Testbed::new().await;
     for second in [1, 25, 31] {
-        bed.back_up(second, &format!("A:1-{second}"), &[]).await;
+        testbed.back_up(second, &format!("A:1-{second}"), &[]).await;
     }
     let streams: Vec<_> = (0..12)
-        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
+        .map(|it| write_stream(&testbed, 1 + 3 * it, 3))
         .collect();
-    let leader = bed.store.clone().with_catalog(&Catalog::default());
-    let whole = leader.coverage(&bed.shelf).await.unwrap();
-    let lost = bed.path(&streams[7][2]);
+    let leader = testbed.store.clone().with_catalog(&Catalog::default());
+    let whole = leader.coverage(&testbed.prefix).await.unwrap();
+    let lost = testbed.path(&streams[7][2]);
     let saved = fs::read(&lost).unwrap();
     fs::remove_file(&lost).unwrap();
     // There are nine older streams, and each poll lists three of them.
     for _ in 0..2 {
-        leader.coverage(&bed.shelf).await.unwrap();
+        leader.coverage(&testbed.prefix).await.unwrap();
     }
-    assert_eq!(leader.coverage(&bed.shelf).await.unwrap().gaps, set("A:25"));
+    assert_eq!(
+        leader.coverage(&testbed.prefix).await.unwrap().gaps,
+        set("A:25")
+    );
     fs::write(&lost, saved).unwrap();
-    assert_eq!(leader.coverage(&bed.shelf).await.unwrap(), whole);
+    assert_eq!(leader.coverage(&testbed.prefix).await.unwrap(), whole);
     for now_ms in [0, 10] {
         let order = Collect {
             now_ms,
@@ -222,44 +228,55 @@ async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() 
             log_from_ms: 25_000,
             dry_run: false,
         };
-        leader.collect(&bed.shelf, &order).await.unwrap();
+        leader.collect(&testbed.prefix, &order).await.unwrap();
     }
-    write_stream(&bed, 37, 3);
-    let exact = bed.store.history(&bed.shelf).await.unwrap().coverage();
+    write_stream(&testbed, 37, 3);
+    let exact = testbed
+        .store
+        .history(&testbed.prefix)
+        .await
+        .unwrap()
+        .coverage();
     assert_eq!(
         (exact.from_ms, exact.until_ms),
         (Some(25_000), Some(40_000))
     );
-    assert_eq!(leader.coverage(&bed.shelf).await.unwrap(), exact);
+    assert_eq!(leader.coverage(&testbed.prefix).await.unwrap(), exact);
 }
 
 #[tokio::test]
 async fn the_catalog_cache_stops_reporting_a_repaired_problem() {
-    let bed = Bed::new().await;
-    bed.back_up(1, "A:1", &[]).await;
+    let testbed = Testbed::new().await;
+    testbed.back_up(1, "A:1", &[]).await;
     let streams: Vec<_> = (0..12)
-        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
+        .map(|it| write_stream(&testbed, 1 + 3 * it, 3))
         .collect();
     let (leader, progress) = (
-        bed.store.clone().with_catalog(&Catalog::default()),
+        testbed.store.clone().with_catalog(&Catalog::default()),
         Progress::default(),
     );
-    leader.coverage(&bed.shelf).await.unwrap();
+    leader.coverage(&testbed.prefix).await.unwrap();
     // Losing the oldest segment leaves no gap, and its stream is not next in the rotation when the check runs.
     let first = &streams[0][0];
-    bed.damage(first, |bytes| bytes.push(0));
-    leader.forget_stream_of(&bed.shelf, first);
-    leader.coverage(&bed.shelf).await.unwrap();
-    bed.damage(first, |bytes| bytes.truncate(bytes.len() - 1));
-    let checked = leader.check(&bed.shelf, false, &progress).await.unwrap();
+    testbed.damage(first, |bytes| bytes.push(0));
+    leader.forget_stream_of(&testbed.prefix, first);
+    leader.coverage(&testbed.prefix).await.unwrap();
+    testbed.damage(first, |bytes| bytes.truncate(bytes.len() - 1));
+    let checked = leader
+        .check(&testbed.prefix, false, &progress)
+        .await
+        .unwrap();
     assert_eq!(checked.problems, [""; 0]);
 }
 
 #[tokio::test]
 async fn an_index_costs_one_request_unless_it_is_long() {
-    let bed = Bed::new().await;
+    let testbed = Testbed::new().await;
     let position = set("");
-    let mut writer = bed.store.segment_writer(&bed.shelf, 1, &position).unwrap();
+    let mut writer = testbed
+        .store
+        .segment_writer(&testbed.prefix, 1, &position)
+        .unwrap();
     for (number, words, requests) in [(1, 10, 1), (2, 10_000, 2)] {
         let word = |_| format!("{:x} ", rand::random::<u64>());
         let transaction = Transaction {
@@ -277,10 +294,10 @@ async fn an_index_costs_one_request_unless_it_is_long() {
             }],
             events,
         });
-        bed.store.put(&object).await.unwrap();
-        let before = bed.store.requests();
-        let (_, read) = bed.store.index(object.name).await.unwrap();
+        testbed.store.put(&object).await.unwrap();
+        let before = testbed.store.requests();
+        let (_, read) = testbed.store.index(object.name).await.unwrap();
         assert!(read == [transaction]);
-        assert_eq!(bed.store.requests() - before, requests);
+        assert_eq!(testbed.store.requests() - before, requests);
     }
 }

@@ -9,7 +9,7 @@ use vt_sim::failover::script::{Models, ScriptStep, account, endpoint};
 
 use self::reals::Reals;
 
-mod line;
+mod proxy;
 mod reals;
 
 const SERVERS: usize = 3;

@@ -35,7 +35,7 @@ use vt_sim::failover::script::{
     endpoint, name,
 };
 
-use super::line::Proxy;
+use super::proxy::Proxy;
 
 /// Long enough to start a server on a slow machine; all other steps are faster.
 const PATIENCE: Duration = Duration::from_secs(60);

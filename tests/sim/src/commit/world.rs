@@ -12,7 +12,7 @@ use super::{
     server::{SETS, Server, Shared},
     snapshot::SnapshotReader,
 };
-use crate::{check::Violation, stories::RunResult};
+use crate::{check::Violation, runs::RunResult};
 
 const STEP_MS: u64 = 2;
 /// Transfers start and faults are injected until this time.
@@ -68,7 +68,7 @@ pub fn run(plan: &Plan) -> RunResult<Seen> {
             sets: std::array::from_fn(|_| vec![Server::default()]),
             sabotage: plan.sabotage,
             seen: Seen::default(),
-            trace: plan.telling.aloud.then(Vec::new),
+            trace: plan.run_options.aloud.then(Vec::new),
         },
         agents: (0..SETS)
             .map(|set| Agent::new((set, 0), [0; SETS]))
@@ -78,7 +78,7 @@ pub fn run(plan: &Plan) -> RunResult<Seen> {
         routing_from_ms: 0,
     };
     let happens = |at: &usize| {
-        plan.telling
+        plan.run_options
             .only_faults
             .as_ref()
             .is_none_or(|it| it.contains(at))

@@ -73,7 +73,7 @@ impl World {
             .and_then(|probe| probe.failure)
             .is_some_and(|failure| failure.cause == WriteCause::Acknowledgements);
         let is_slow =
-            state.suffering.has_bad_disk() || commits_wait || state.waits_for_acks(self.now_ms);
+            state.troubles.has_bad_disk() || commits_wait || state.waits_for_acks(self.now_ms);
         // A new primary that cannot apply the transactions from before its epoch never opens.
         let channel = state.mysqld.replication.as_ref();
         let is_stuck = channel.is_some_and(|channel| channel.sql_error.is_some());

@@ -30,10 +30,10 @@ const SATURATED_PERCENT_LOST: u64 = 90;
 impl Host {
     /// If the disk is bad, makes the commit hang before it reaches the binary log, and returns true.
     pub fn hang(&mut self, what: &What) -> bool {
-        let hangs = self.suffering.has_bad_disk();
+        let hangs = self.troubles.has_bad_disk();
         let is_client = matches!(what, What::Write(_));
-        if hangs && (!is_client || self.suffering.hanging.len() < HANGING_MAX) {
-            self.suffering.hanging.push(what.clone());
+        if hangs && (!is_client || self.troubles.hanging.len() < HANGING_MAX) {
+            self.troubles.hanging.push(what.clone());
         }
         hangs
     }
@@ -41,16 +41,16 @@ impl Host {
     /// Records since when the first commit in the queue has been waiting.
     pub fn look_at_waiters(&mut self, now_ms: u64) {
         let head = self.mysqld.run.waiters.first().map(|it| &it.transaction);
-        let known = self.suffering.head.as_ref().map(|(head, _)| head);
+        let known = self.troubles.head.as_ref().map(|(head, _)| head);
         if head != known {
-            self.suffering.head = head.map(|head| (head.clone(), now_ms));
+            self.troubles.head = head.map(|head| (head.clone(), now_ms));
         }
     }
 
     /// The result of the agent's disk probe.
     pub fn disk_probe(&self, now_ms: u64) -> DiskProbe {
-        let late = now_ms.saturating_sub(self.suffering.block_since_ms) > PROBE_LIMIT_MS;
-        let state = match self.suffering.disk {
+        let late = now_ms.saturating_sub(self.troubles.block_since_ms) > PROBE_LIMIT_MS;
+        let state = match self.troubles.disk {
             DiskState::Stalled if !late => DiskState::Good,
             state => state,
         };
@@ -63,16 +63,16 @@ impl Host {
 
     /// The result of the agent's write probe. `None` unless this is an open primary.
     pub fn write_probe(&self, now_ms: u64) -> Option<WriteProbe> {
-        let (run, suffering) = (&self.mysqld.run, &self.suffering);
+        let (run, troubles) = (&self.mysqld.run, &self.troubles);
         if !self.has_process() || run.read_only || run.super_read_only {
             return None;
         }
-        let slow = suffering.has_bad_disk() || suffering.saturated;
-        let row = slow.then_some(suffering.row_since_ms);
-        let head = suffering.head.as_ref().map(|(_, since_ms)| *since_ms);
+        let slow = troubles.has_bad_disk() || troubles.saturated;
+        let row = slow.then_some(troubles.row_since_ms);
+        let head = troubles.head.as_ref().map(|(_, since_ms)| *since_ms);
         let since_ms = row.into_iter().chain(head).min();
         let waited_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
-        let cause = match suffering.disk {
+        let cause = match troubles.disk {
             _ if !run.waiters.is_empty() => WriteCause::Acknowledgements,
             DiskState::Full => WriteCause::DiskSpace,
             _ => WriteCause::Unknown,
@@ -90,27 +90,27 @@ impl Host {
     /// Whether a commit has waited for acknowledgements longer than the probe timeout. That includes an epoch's first
     /// commit, made before clients may write.
     pub fn waits_for_acks(&self, now_ms: u64) -> bool {
-        let head = self.suffering.head.as_ref();
+        let head = self.troubles.head.as_ref();
         head.is_some_and(|(_, since_ms)| now_ms.saturating_sub(*since_ms) > PROBE_LIMIT_MS)
     }
 
     /// The time after which an action times out on a stalled disk. `None` if the action does not wait for the disk.
     pub fn disk_limit_ms(&self, action: &Action) -> Option<u64> {
-        let hangs = self.suffering.disk == DiskState::Stalled && self.writes_to_disk(action);
+        let hangs = self.troubles.disk == DiskState::Stalled && self.writes_to_disk(action);
         hangs.then_some(DISK_WRITE_LIMIT_MS)
     }
 
     /// Returns an error if a disk fault prevents the action.
     pub fn disk_refuses(&self, action: &Action) -> Result<(), String> {
-        let suffering = &self.suffering;
+        let troubles = &self.troubles;
         let closes = matches!(action, Action::CloseServer | Action::CloseForDemotion);
-        if closes && !suffering.hanging.is_empty() {
+        if closes && !troubles.hanging.is_empty() {
             return Err("a commit hangs".to_owned());
         }
         // An I/O thread that is blocked on a full disk while writing the relay log cannot be stopped.
         let stops = *action == Action::StopIoThread && self.mysqld.replication.is_some();
-        if suffering.has_bad_disk() && (stops || self.writes_to_disk(action)) {
-            return Err(format!("its disk is {:?}", suffering.disk));
+        if troubles.has_bad_disk() && (stops || self.writes_to_disk(action)) {
+            return Err(format!("its disk is {:?}", troubles.disk));
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Host {
             | Action::WriteFenceMarker { .. }
             | Action::RemoveFenceMarker
             | Action::WriteRoleMarker
-            | Action::RemoveRoleMarker => self.suffering.shared,
+            | Action::RemoveRoleMarker => self.troubles.shared,
             Action::StartMysqld
             | Action::CutTail { .. }
             | Action::Clone { .. }
@@ -188,19 +188,19 @@ impl World {
             return;
         };
         let (now_ms, offset_ms) = (self.now_ms, self.random.between(0, ROW_PERIOD_MS));
-        let suffering = &mut self.hosts[host].suffering;
-        if suffering.by.is_some() {
+        let troubles = &mut self.hosts[host].troubles;
+        if troubles.by.is_some() {
             return;
         }
-        suffering.by = Some(index);
-        suffering.disk = disk;
-        suffering.saturated = disk == DiskState::Good;
-        suffering.block_since_ms = now_ms + offset_ms / 2;
-        suffering.row_since_ms = now_ms + offset_ms;
+        troubles.by = Some(index);
+        troubles.disk = disk;
+        troubles.saturated = disk == DiskState::Good;
+        troubles.block_since_ms = now_ms + offset_ms / 2;
+        troubles.row_since_ms = now_ms + offset_ms;
         self.note(|| format!("tablet {host}: suffers from {kind:?}"));
         if self.focus == Focus::Disks && primary == Some(host) && self.can_go_on_without(host) {
             let since_ms = now_ms;
-            let within_ms = match self.network.weather.lost_percent {
+            let within_ms = match self.network.quality.lost_percent {
                 0 => WRITES_GO_ON_MS,
                 _ => WRITES_GO_ON_MS + ORDERS_LOST_MS,
             };
@@ -218,14 +218,14 @@ impl World {
             })
         };
         let well = self.hosts.iter().filter(|host| host.index != primary);
-        let well = well.filter(|host| !host.suffering.has_bad_disk() && follows(host));
+        let well = well.filter(|host| !host.troubles.has_bad_disk() && follows(host));
         let well = well.count();
         well + 1 == self.first_set_size() && well > acks
     }
 
     pub(super) fn suffering_ends(&mut self, index: usize) {
         for host in 0..self.hosts.len() {
-            if self.hosts[host].suffering.by == Some(index) {
+            if self.hosts[host].troubles.by == Some(index) {
                 self.relieve(host);
             }
         }
@@ -233,11 +233,11 @@ impl World {
 
     /// Ends a disk or overload fault. Hanging commits continue if mysqld is still running.
     pub(super) fn relieve(&mut self, host: usize) {
-        let suffering = &mut self.hosts[host].suffering;
-        suffering.by = None;
-        suffering.disk = DiskState::Good;
-        suffering.saturated = false;
-        for what in std::mem::take(&mut suffering.hanging) {
+        let troubles = &mut self.hosts[host].troubles;
+        troubles.by = None;
+        troubles.disk = DiskState::Good;
+        troubles.saturated = false;
+        for what in std::mem::take(&mut troubles.hanging) {
             if let Some(transaction) = self.hosts[host].mysqld.write(what) {
                 self.work_acknowledged(host, &transaction.what);
                 self.committed(host, &transaction);
@@ -247,7 +247,7 @@ impl World {
 
     /// Whether a client's write gets no response because the server is overloaded.
     pub(super) fn is_lost_in_the_crowd(&mut self, host: usize) -> bool {
-        self.hosts[host].suffering.saturated && self.client_random.chance(SATURATED_PERCENT_LOST)
+        self.hosts[host].troubles.saturated && self.client_random.chance(SATURATED_PERCENT_LOST)
     }
 
     /// Checks that another tablet has acknowledged a write since `since_ms`, when `host` became unable to write.

@@ -88,7 +88,7 @@ pub struct Host {
     pub applier_stalled: bool,
     /// What the agent has seen of mysqld's locks.
     lock_watch: LockWatch,
-    pub suffering: HostFaults,
+    pub troubles: HostFaults,
     pub uuids: u64,
     /// The position that a sabotaged agent has claimed for an epoch, and keeps reporting.
     claimed: Claimed,
@@ -118,7 +118,7 @@ impl Host {
             slow_until_ms: 0,
             applier_stalled: false,
             lock_watch: LockWatch::default(),
-            suffering: HostFaults::none(!index.is_multiple_of(2)),
+            troubles: HostFaults::none(!index.is_multiple_of(2)),
             uuids: 1,
             claimed: None,
         }
@@ -170,7 +170,7 @@ impl Host {
     pub fn kill_mysqld(&mut self, how: &str) {
         if self.has_process() {
             self.mysqld.die();
-            self.suffering.mysqld_ends();
+            self.troubles.mysqld_ends();
             self.life = Life::Down {
                 how: how.to_owned(),
             };

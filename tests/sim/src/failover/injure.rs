@@ -172,7 +172,7 @@ impl World {
         self.agent_stop(host);
         let state = &mut self.hosts[host];
         state.mysqld.lose_power(keep);
-        state.suffering.mysqld_ends();
+        state.troubles.mysqld_ends();
         state.life = Life::Down {
             how: "the host restarted".to_owned(),
         };

@@ -23,7 +23,7 @@ pub struct LinkQuality {
 #[derive(Debug)]
 pub struct Network {
     random: Random,
-    pub weather: LinkQuality,
+    pub quality: LinkQuality,
     /// Large transactions are delayed until this time.
     pub slow_until_ms: u64,
     cuts: BTreeMap<(Node, Node), u32>,
@@ -44,7 +44,7 @@ impl Network {
                 0
             }
         };
-        let weather = LinkQuality {
+        let quality = LinkQuality {
             delay_ms_max: *random.pick(&[2, 5, 20]),
             slow_percent: percent(&mut random, 5),
             lost_percent: percent(&mut random, 10),
@@ -53,7 +53,7 @@ impl Network {
         };
         Self {
             random,
-            weather,
+            quality,
             slow_until_ms: 0,
             cuts: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
@@ -89,7 +89,7 @@ impl Network {
     /// Restores all links, and ends loss, duplication, reordering and long delays.
     pub fn heal(&mut self) {
         self.cuts.clear();
-        self.weather = LinkQuality {
+        self.quality = LinkQuality {
             delay_ms_max: 5,
             slow_percent: 0,
             lost_percent: 0,
@@ -99,15 +99,15 @@ impl Network {
     }
 
     fn delay_ms(&mut self) -> u64 {
-        if self.random.chance(self.weather.slow_percent) {
+        if self.random.chance(self.quality.slow_percent) {
             return self.random.between(100, 800);
         }
-        self.random.between(1, self.weather.delay_ms_max)
+        self.random.between(1, self.quality.delay_ms_max)
     }
 
     /// The arrival time of a datagram sent now. `None` if the link is cut or the message is lost.
     pub fn arrival(&mut self, now_ms: u64, from: Node, to: Node) -> Option<u64> {
-        let lost = self.random.chance(self.weather.lost_percent);
+        let lost = self.random.chance(self.quality.lost_percent);
         let delay_ms = self.delay_ms();
         (self.passes(from, to) && !lost).then_some(now_ms + delay_ms)
     }
@@ -118,7 +118,7 @@ impl Network {
             return None;
         }
         // A lost packet is retransmitted after a short delay.
-        let again_ms = if self.random.chance(self.weather.lost_percent) {
+        let again_ms = if self.random.chance(self.quality.lost_percent) {
             300
         } else {
             0
@@ -134,13 +134,13 @@ impl Network {
         let Some(at_ms) = self.arrival(now_ms, from, to) else {
             return Vec::new();
         };
-        if self.random.chance(self.weather.reordered_percent) {
+        if self.random.chance(self.quality.reordered_percent) {
             return vec![at_ms];
         }
         let last = self.last_arrival.entry((from, to)).or_default();
         let at_ms = at_ms.max(*last);
         *last = at_ms;
-        if self.random.chance(self.weather.doubled_percent) {
+        if self.random.chance(self.quality.doubled_percent) {
             let again_ms = at_ms + self.delay_ms();
             return vec![at_ms, again_ms];
         }

@@ -4,7 +4,7 @@ use super::{
     plan::{Plan, Seen},
     world::{self, World},
 };
-use crate::stories::{RunOptions, RunResult, Simulation};
+use crate::runs::{RunOptions, RunResult, Simulation};
 
 impl World {
     pub(super) fn outcome(self) -> RunResult<Seen> {
@@ -37,8 +37,8 @@ impl World {
 impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut RunOptions {
-        &mut self.telling
+    fn run_options(&mut self) -> &mut RunOptions {
+        &mut self.run_options
     }
 
     fn run(&self) -> RunResult<Seen> {

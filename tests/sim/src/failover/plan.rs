@@ -1,7 +1,7 @@
 //! The parameters of a simulated cluster, and the counters of a run.
 
 use super::{Focus, Sabotage};
-use crate::stories::RunOptions;
+use crate::runs::RunOptions;
 
 /// The parameters of one run.
 #[derive(Clone, Debug)]
@@ -9,7 +9,7 @@ pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
     pub focus: Focus,
-    pub telling: RunOptions,
+    pub run_options: RunOptions,
     /// Adds an rdonly tablet, which is never promoted and never acknowledges. It goes away after a while.
     pub read_only: bool,
     /// There is a second replica set, and a sharded keyspace on both.
@@ -23,7 +23,7 @@ impl Plan {
             seed,
             sabotage: None,
             focus: Focus::All,
-            telling: RunOptions::default(),
+            run_options: RunOptions::default(),
             read_only: false,
             sharded: false,
         }

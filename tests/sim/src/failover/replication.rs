@@ -253,7 +253,7 @@ impl World {
             return;
         };
         let in_turn = current.read_count == order;
-        if !in_turn || !host_state.is_working(self.now_ms) || host_state.suffering.has_bad_disk() {
+        if !in_turn || !host_state.is_working(self.now_ms) || host_state.troubles.has_bad_disk() {
             // The data stays in the socket buffer until the replica reads it.
             self.after(
                 20,
@@ -356,7 +356,7 @@ impl World {
         let synced = self.random.chance(5);
         let host_state = &mut self.hosts[host];
         if host_state.is_working(self.now_ms) {
-            if !host_state.applier_stalled && !host_state.suffering.has_bad_disk() {
+            if !host_state.applier_stalled && !host_state.troubles.has_bad_disk() {
                 host_state.mysqld.apply_one();
             }
             if synced {

@@ -176,7 +176,7 @@ impl Models {
         world.hosts = (0..count)
             .map(|index| {
                 let mut host = Host::new(index, tablet(index, &set));
-                host.suffering = HostFaults::none(false);
+                host.troubles = HostFaults::none(false);
                 host.incarnation = host.incarnation.next();
                 host.life = Life::Up;
                 host

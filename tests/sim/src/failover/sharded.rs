@@ -104,7 +104,7 @@ fn spoil(mut snapshot: RoutingSnapshot, sabotage: Sabotage) -> RoutingSnapshot {
 mod tests {
     use crate::{
         failover::{Plan, Sabotage},
-        stories::{Seeds, failing, tell},
+        runs::{Seeds, failing, tell},
     };
 
     const SEEDS: Seeds = Seeds {

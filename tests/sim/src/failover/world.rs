@@ -39,7 +39,7 @@ use crate::{
         Violation, acked_writes::AckedWrites, acknowledgements::Acknowledgements, deposed::Deposed,
         epochs::Epochs, one_primary::OnePrimary, routing::Routing, same_state::SameState,
     },
-    stories::RunResult,
+    runs::RunResult,
 };
 
 /// Only this many of the last trace lines are kept, because the end of a run is the most informative.
@@ -250,7 +250,7 @@ impl World {
             committed,
             set,
             faults,
-            only_faults: plan.telling.only_faults.clone(),
+            only_faults: plan.run_options.only_faults.clone(),
             focus: plan.focus,
             sabotage: plan.sabotage,
             next_value: 0,
@@ -267,7 +267,7 @@ impl World {
             routing: None,
             violation: None,
             done_ms: None,
-            tracing: plan.telling.aloud,
+            tracing: plan.run_options.aloud,
             trace: VecDeque::new(),
         };
         // Generated last, so that existing seeds keep their other faults.
@@ -332,7 +332,7 @@ impl World {
         let shape = format!(
             "{} hosts, weather {:?}",
             self.hosts.len(),
-            self.network.weather
+            self.network.quality
         );
         self.note(|| shape);
     }

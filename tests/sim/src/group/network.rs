@@ -63,7 +63,7 @@ impl LinkQuality {
 #[derive(Debug)]
 pub(super) struct Network {
     random: Random,
-    pub(super) weather: LinkQuality,
+    pub(super) quality: LinkQuality,
     /// For each direction of a link, the number of faults that currently cut it.
     cuts: BTreeMap<(u64, u64), u32>,
     last_arrival: BTreeMap<(u64, u64), u64>,
@@ -72,7 +72,7 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new(mut random: Random) -> Self {
         Self {
-            weather: LinkQuality::drawn(&mut random),
+            quality: LinkQuality::drawn(&mut random),
             random,
             cuts: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
@@ -101,32 +101,32 @@ impl Network {
     /// Restores all links, and makes the network healthy from now on.
     pub(super) fn heal(&mut self) {
         self.cuts.clear();
-        self.weather = LinkQuality::FAIR;
+        self.quality = LinkQuality::FAIR;
     }
 
     /// The arrival times of a message sent now: none, one or two.
     pub(super) fn arrivals(&mut self, now_us: u64, from: u64, to: u64) -> Vec<u64> {
-        let weather = self.weather;
-        if self.random.chance(weather.lost_percent) || !self.passes(from, to) {
+        let quality = self.quality;
+        if self.random.chance(quality.lost_percent) || !self.passes(from, to) {
             return Vec::new();
         }
         let slow_percent = match from {
-            CLIENTS => weather.slow_percent.max(weather.late_requests_percent),
-            _ => weather.slow_percent,
+            CLIENTS => quality.slow_percent.max(quality.late_requests_percent),
+            _ => quality.slow_percent,
         };
         let slow = self.random.chance(slow_percent);
         let delay_us = if slow {
             self.random.between(100 * MS, 1_500 * MS)
         } else {
-            self.random.between(50, weather.delay_us_max)
+            self.random.between(50, quality.delay_us_max)
         };
         let mut at_us = now_us + delay_us;
-        if !slow && !self.random.chance(weather.reordered_percent) {
+        if !slow && !self.random.chance(quality.reordered_percent) {
             let last = self.last_arrival.entry((from, to)).or_default();
             at_us = at_us.max(*last + 1);
             *last = at_us;
         }
-        if self.random.chance(weather.doubled_percent) {
+        if self.random.chance(quality.doubled_percent) {
             let again_us = at_us + self.random.between(0, 300 * MS);
             return vec![at_us, again_us];
         }

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     check::{Violation, linearizable::History},
     random::Random,
-    stories::{RunOptions, RunResult, Simulation},
+    runs::{RunOptions, RunResult, Simulation},
 };
 
 /// Only this many of the last trace lines are kept, because the end of a run is the most informative.
@@ -36,7 +36,7 @@ pub struct Plan {
     pub seed: u64,
     pub sabotage: Option<Sabotage>,
     pub focus: Focus,
-    pub telling: RunOptions,
+    pub run_options: RunOptions,
 }
 
 impl Plan {
@@ -46,7 +46,7 @@ impl Plan {
             seed,
             sabotage: None,
             focus: Focus::All,
-            telling: RunOptions::default(),
+            run_options: RunOptions::default(),
         }
     }
 }
@@ -54,8 +54,8 @@ impl Plan {
 impl Simulation for Plan {
     type Seen = Seen;
 
-    fn telling(&mut self) -> &mut RunOptions {
-        &mut self.telling
+    fn run_options(&mut self) -> &mut RunOptions {
+        &mut self.run_options
     }
 
     fn run(&self) -> RunResult<Seen> {
@@ -220,7 +220,7 @@ impl World {
             focus: plan.focus,
             faults,
             hit: BTreeMap::new(),
-            only_faults: plan.telling.only_faults.clone(),
+            only_faults: plan.run_options.only_faults.clone(),
             sabotage: plan.sabotage,
             healed_us: None,
             done_us: None,
@@ -229,7 +229,7 @@ impl World {
             crashes: 0,
             logger: slog::Logger::root(slog::Discard, slog::o!()),
             violation: None,
-            tracing: plan.telling.aloud,
+            tracing: plan.run_options.aloud,
             trace: VecDeque::new(),
         }
     }
@@ -254,9 +254,9 @@ impl World {
         self.at(0, SimEvent::Operate);
         self.at(FAULTS_END_MS * MS, SimEvent::Heal);
         let (members, clients, records) = (self.hosts.len(), self.clients.len(), self.records);
-        let weather = self.network.weather;
+        let quality = self.network.quality;
         self.note(|| {
-            format!("{members} members, {clients} clients, {records} records, {weather:?}")
+            format!("{members} members, {clients} clients, {records} records, {quality:?}")
         });
     }
 
@@ -415,7 +415,7 @@ impl World {
             }
             Kind::Halves => self.halves(true),
             Kind::Storm => {
-                self.network.weather = LinkQuality {
+                self.network.quality = LinkQuality {
                     delay_us_max: 60 * MS,
                     slow_percent: 10,
                     late_requests_percent: 30,
@@ -465,7 +465,7 @@ impl World {
             Kind::CutOneWay(..) => self.network.mend(hit[0] as u64 + 1, hit[1] as u64 + 1),
             Kind::Isolate(_) => self.isolate(hit[0], false),
             Kind::Halves => self.halves(false),
-            Kind::Storm => self.network.weather = LinkQuality::FAIR,
+            Kind::Storm => self.network.quality = LinkQuality::FAIR,
             Kind::Pause(_)
             | Kind::DiskStall(_)
             | Kind::Transfer(_)

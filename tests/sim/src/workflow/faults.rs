@@ -54,7 +54,7 @@ impl Schedule {
             ];
             let fault = (*random.pick(&kinds), random.between(100, 5_000));
             let (at_ms, waits) = (random.between(0, FAULTS_END_MS), random.chance(30));
-            let only = plan.telling.only_faults.as_ref();
+            let only = plan.run_options.only_faults.as_ref();
             if only.is_some_and(|it| !it.contains(&number)) {
                 continue;
             } else if waits {

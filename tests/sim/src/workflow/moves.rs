@@ -18,7 +18,7 @@ use super::faults::{
     FAULTS_END_MS, Fault, HOLD_MS_MAX, LIVENESS_MS, ROUTERS, Schedule, TICK_MS, request,
 };
 use super::{Plan, Sabotage, Scenario, Seen, server::KEYS};
-use crate::{check::Violation, random::Random, stories::RunResult};
+use crate::{check::Violation, random::Random, runs::RunResult};
 
 /// What a router knows of the move.
 #[derive(Clone, Copy, Debug, Default)]
@@ -109,7 +109,7 @@ impl<'a> World<'a> {
     }
 
     fn say(&mut self, text: impl FnOnce() -> String) {
-        if self.plan.telling.aloud {
+        if self.plan.run_options.aloud {
             let line = format!("{:6} {}", self.now_ms, text());
             self.outcome.trace.push(line);
         }

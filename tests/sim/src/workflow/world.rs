@@ -10,7 +10,7 @@ use super::faults::{
 };
 use super::server::{KEYS, Key, Row, Rows, Server, Write};
 use super::{Plan, Sabotage, Scenario, Seen, checks};
-use crate::{check::Violation, random::Random, stories::RunResult};
+use crate::{check::Violation, random::Random, runs::RunResult};
 
 /// What a router knows of the keyspace.
 #[derive(Clone, Copy, Debug, Default)]
@@ -121,7 +121,7 @@ impl<'a> World<'a> {
     }
 
     fn say(&mut self, text: impl FnOnce() -> String) {
-        if self.plan.telling.aloud {
+        if self.plan.run_options.aloud {
             self.outcome
                 .trace
                 .push(format!("{:6} {}", self.now_ms, text()));

@@ -4,7 +4,7 @@
 
 use vt_sim::{
     commit::{Plan, Sabotage, Seen},
-    stories::{Seeds, failing, tell},
+    runs::{Seeds, failing, tell},
 };
 
 const SEEDS: Seeds = Seeds {

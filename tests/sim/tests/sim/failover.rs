@@ -5,7 +5,7 @@
 
 use vt_sim::{
     failover::{Focus, Plan, Sabotage, Seen},
-    stories::{self, Seeds, failing, tell},
+    runs::{self, Seeds, failing, tell},
 };
 
 const SEEDS: Seeds = Seeds {
@@ -28,12 +28,12 @@ fn with(focus: Focus) -> impl Fn(u64) -> Plan + Copy {
 /// Sums a counter over the first 20 runs of a focus, so that tests can check that the faults really occurred.
 fn seen(focus: Focus, what: impl Fn(Seen) -> usize) -> usize {
     let stories = (1..=20).map(with(focus));
-    stories.map(|story| what(tell(&story).seen)).sum()
+    stories.map(|simulation| what(tell(&simulation).seen)).sum()
 }
 
 #[test]
 fn seeds_that_once_failed_now_pass() {
-    stories::hold(stories::once_failed("regressions/failover.txt"), Plan::of);
+    runs::hold(runs::once_failed("regressions/failover.txt"), Plan::of);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn every_focus_passes_without_sabotage() {
         Focus::Sleep,
         Focus::Loss,
     ] {
-        stories::hold(1..=FOCUS_SEEDS, with(focus));
+        runs::hold(1..=FOCUS_SEEDS, with(focus));
     }
 }
 
@@ -160,7 +160,7 @@ fn a_reinstalled_host_is_not_trusted_until_it_has_caught_up() {
 /// The readers never disconnect, so a failover would wait forever if agents did not kill them.
 #[test]
 fn idle_readers_block_no_failover() {
-    stories::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
+    runs::hold(1..=FOCUS_SEEDS, with(Focus::Readers));
     let plan = |seed| Plan {
         sabotage: Some(Sabotage::SpareReaders),
         ..with(Focus::Readers)(seed)
@@ -186,5 +186,5 @@ fn an_overloaded_primary_is_not_deposed() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    stories::replays(Plan::of);
+    runs::replays(Plan::of);
 }

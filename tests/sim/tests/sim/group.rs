@@ -5,7 +5,7 @@
 
 use vt_sim::{
     group::{Focus, Plan, Sabotage},
-    stories::{self, Seeds, failing},
+    runs::{self, Seeds, failing},
 };
 
 const SEEDS: Seeds = Seeds {
@@ -17,7 +17,7 @@ const SABOTAGE_SEEDS_MAX: u64 = 1_000;
 
 #[test]
 fn seeds_that_once_failed_now_pass() {
-    stories::hold(stories::once_failed("regressions/group.txt"), Plan::of);
+    runs::hold(runs::once_failed("regressions/group.txt"), Plan::of);
 }
 
 #[test]
@@ -63,5 +63,5 @@ fn each_sabotage_is_detected_by_a_checker() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    stories::replays(Plan::of);
+    runs::replays(Plan::of);
 }

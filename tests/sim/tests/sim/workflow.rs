@@ -3,7 +3,7 @@
 //! `VT_WORKFLOW_SEEDS`, `VT_WORKFLOW_FIRST` and `VT_WORKFLOW_SEED` select other seeds: see [`vt_sim::stories`].
 
 use vt_sim::{
-    stories::{Seeds, failing, hold, tell},
+    runs::{Seeds, failing, hold, tell},
     workflow::{Plan, Sabotage, Scenario, Seen},
 };
 

@@ -3,7 +3,6 @@
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 
 use crate::chaos::{
-    bed::EVERYTHING,
     host::Program::{Coordinator, Mysqld},
     row::{Row, UNNOTICED_MS, row},
     step::{
@@ -13,6 +12,7 @@ use crate::chaos::{
         },
         Who::{First, Leader, Primary, Replicas, Second},
     },
+    testbed::EVERYTHING,
 };
 
 pub const ROWS: &[Row] = &[

@@ -3,7 +3,6 @@
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
 use crate::chaos::{
-    bed::EVERYTHING,
     host::Program::{Agent, Guard, Mysqld},
     row::{Row, row},
     step::{
@@ -13,6 +12,7 @@ use crate::chaos::{
         },
         Who::{First, Present, Primary, Replicas, Second},
     },
+    testbed::EVERYTHING,
 };
 
 /// Delays that hit the steps of a failover, which takes some hundred milliseconds.

@@ -7,8 +7,8 @@ use mysql_async::prelude::Queryable as _;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 use vt_tests::{
-    bed::shell::run_with,
     cluster::local::{kill_now, signal},
+    testbed::shell::run_with,
 };
 
 use super::{Done, Stage};

@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Params, Row, Value};
 use vt_judge::samples::{SESSION, Samples};
 
-use super::{Bed, number, run};
+use super::{Testbed, number, run};
 
 const SETTINGS: [&str; 10] = [
     "SET NAMES utf8mb4",
@@ -20,10 +20,10 @@ const SETTINGS: [&str; 10] = [
     "SET sql_mode = 'TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH,HIGH_NOT_PRECEDENCE', sql_auto_is_null = 1",
 ];
 
-async fn sessions(bed: &Bed, setting: &str) -> [Conn; 2] {
+async fn sessions(testbed: &Testbed, setting: &str) -> [Conn; 2] {
     let mut both = [
-        Conn::new(bed.router.options("spread")).await.unwrap(),
-        bed.router.connect().await,
+        Conn::new(testbed.router.options("spread")).await.unwrap(),
+        testbed.router.connect().await,
     ];
     for session in &mut both {
         run(session, setting).await;
@@ -48,9 +48,9 @@ fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
 }
 
 /// Compares a table in both keyspaces. Without ORDER BY, each server returns its own rows and none are copied.
-async fn assert_stored(bed: &mut Bed, list: &str, table: &str, what: &str) {
+async fn assert_stored(testbed: &mut Testbed, list: &str, table: &str, what: &str) {
     let mut both = Vec::new();
-    for session in [&mut bed.spread, &mut bed.whole] {
+    for session in [&mut testbed.spread, &mut testbed.whole] {
         let mut rows = run(session, &format!("SELECT id, {list} FROM {table}")).await;
         rows.sort_by_key(|row| row[0].as_sql(true));
         both.push(rows);
@@ -60,9 +60,9 @@ async fn assert_stored(bed: &mut Bed, list: &str, table: &str, what: &str) {
 }
 
 /// Compares the sample values row by row, because a subquery in the select list would copy rows between servers.
-async fn assert_samples(bed: &mut Bed, samples: &Samples, table: &str, what: &str) {
-    assert_stored(bed, "1", table, what).await;
-    let ids: Vec<u64> = bed
+async fn assert_samples(testbed: &mut Testbed, samples: &Samples, table: &str, what: &str) {
+    assert_stored(testbed, "1", table, what).await;
+    let ids: Vec<u64> = testbed
         .whole
         .query(format!("SELECT id FROM {table}"))
         .await
@@ -73,15 +73,15 @@ async fn assert_samples(bed: &mut Bed, samples: &Samples, table: &str, what: &st
             samples.fingerprint()
         );
         let (found, expected) = (
-            run(&mut bed.spread, &sql).await,
-            run(&mut bed.whole, &sql).await,
+            run(&mut testbed.spread, &sql).await,
+            run(&mut testbed.whole, &sql).await,
         );
         assert_same(what, &found, &expected);
     }
 }
 
-async fn each(bed: &mut Bed, all: &[&str]) {
-    for session in [&mut bed.spread, &mut bed.whole] {
+async fn each(testbed: &mut Testbed, all: &[&str]) {
+    for session in [&mut testbed.spread, &mut testbed.whole] {
         for sql in all {
             run(session, sql).await;
         }
@@ -100,14 +100,14 @@ fn shown(samples: &Samples) -> String {
     list.collect::<Vec<_>>().join(", ")
 }
 
-pub async fn arrive_unchanged(bed: &mut Bed) {
-    let mut admin = bed.servers[0].admin().await;
+pub async fn arrive_unchanged(testbed: &mut Testbed) {
+    let mut admin = testbed.servers[0].admin().await;
     let version: Option<String> = admin.query_first("SELECT @@version").await.unwrap();
     let version = version.unwrap();
     let samples = Samples::of(&version);
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let create = ["sample", "copy"].map(|it| format!("CREATE TABLE {it} {}", samples.definition()));
-    each(bed, &[SESSION, &create[0], &create[1]]).await;
+    each(testbed, &[SESSION, &create[0], &create[1]]).await;
     let names = samples.names();
     let assigned: Vec<_> = names
         .iter()
@@ -137,8 +137,8 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
     for (round, setting) in SETTINGS.into_iter().enumerate() {
         let rows = samples.rows(seed + round as u64, 8).join(", ");
         let fill = format!("INSERT INTO sample VALUES {rows}");
-        each(bed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
-        let [mut spread, mut whole] = sessions(bed, setting).await;
+        each(testbed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
+        let [mut spread, mut whole] = sessions(testbed, setting).await;
         let sql = &format!(
             "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
             shown(&samples)
@@ -164,15 +164,15 @@ pub async fn arrive_unchanged(bed: &mut Bed) {
             }
             assert_eq!(spread.affected_rows(), whole.affected_rows(), "{what}");
             if !sql.starts_with("DELETE") {
-                assert_samples(bed, &samples, table, &what).await;
+                assert_samples(testbed, &samples, table, &what).await;
             }
         }
     }
-    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+    each(testbed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
 }
 
-pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
-    each(bed, &[
+pub async fn become_what_their_column_makes_of_them(testbed: &mut Testbed) {
+    each(testbed, &[
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, f FLOAT, z INT(5) ZEROFILL, e ENUM('7', '5'), b BLOB, l VARCHAR(9) CHARSET latin1, j JSON, x BIT(8))",
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
         "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
@@ -188,24 +188,24 @@ pub async fn become_what_their_column_makes_of_them(bed: &mut Bed) {
         "INSERT INTO copy (id, e) VALUES (@n := @n + 1, 1)",
     ]).await;
     assert_stored(
-        bed,
+        testbed,
         "f, z, e, b, HEX(l), j, x",
         "copy",
         "columns of other types",
     )
     .await;
-    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+    each(testbed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
 }
 
-pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
+pub async fn are_refused_by_name_where_they_would_change(testbed: &mut Testbed) {
     // A zone whose clocks go back an hour at 1,000,000,000 s.
     let zone = "INSERT INTO mysql.time_zone VALUES (1, 'N'); INSERT INTO mysql.time_zone_name VALUES ('Twice', 1); \
         INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 7200, 1, 'S'), (1, 1, 3600, 0, 'W'); \
         INSERT INTO mysql.time_zone_transition VALUES (1, 1, 0), (1, 1000000000, 1)";
-    for server in &bed.servers {
+    for server in &testbed.servers {
         server.admin().await.query_drop(zone).await.unwrap();
     }
-    each(bed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
+    each(testbed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
     for (column, value, setting) in [
         ("day", "'2020-00-01'", "SET sql_mode = 'NO_ZERO_IN_DATE'"),
         (
@@ -217,7 +217,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
     ] {
         let fill = format!("UPDATE sample SET {column} = {value}");
         each(
-            bed,
+            testbed,
             &[
                 "DELETE FROM sample",
                 "INSERT INTO sample (id, b) VALUES (1, 'a'), (4, 'a')",
@@ -225,7 +225,7 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
             ],
         )
         .await;
-        let [mut spread, _] = sessions(bed, setting).await;
+        let [mut spread, _] = sessions(testbed, setting).await;
         // The router merges a page sorted by plain columns itself. `id + 0` makes the JSON pass through another server.
         let query = match column {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
@@ -246,29 +246,31 @@ pub async fn are_refused_by_name_where_they_would_change(bed: &mut Bed) {
                 "{said}"
             );
         }
-        assert_stored(bed, "day, seen, doc", "sample", &fill).await;
+        assert_stored(testbed, "day, seen, doc", "sample", &fill).await;
         if column == "doc" {
-            bed.same(&["SELECT id, doc FROM sample ORDER BY id LIMIT 5"])
+            testbed
+                .same(&["SELECT id, doc FROM sample ORDER BY id LIMIT 5"])
                 .await;
         }
     }
     each(
-        bed,
+        testbed,
         &[
             "UPDATE sample SET doc = NULL, seen = 0, day = IF(id = 1, '2020-00-01', '0000-00-00')",
             "UPDATE sample SET id = 7 - id ORDER BY id DESC",
         ],
     )
     .await;
-    assert_stored(bed, "day, seen", "sample", "dates with zeros").await;
-    bed.same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
+    assert_stored(testbed, "day, seen", "sample", "dates with zeros").await;
+    testbed
+        .same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
         .await;
-    each(bed, &["DROP TABLE sample"]).await;
+    each(testbed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn zero_dates_are_found_as_null(bed: &mut Bed) {
+pub async fn zero_dates_are_found_as_null(testbed: &mut Testbed) {
     each(
-        bed,
+        testbed,
         &[
             SESSION,
             "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE NOT NULL, seen DATETIME)",
@@ -276,24 +278,25 @@ pub async fn zero_dates_are_found_as_null(bed: &mut Bed) {
         ],
     )
     .await;
-    bed.same(&[
-        "SELECT id FROM sample WHERE day IS NULL ORDER BY id",
-        "SELECT id FROM sample WHERE (id = 7 OR day IS NULL) AND seen IS NOT NULL ORDER BY id",
-        "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
-    ])
-    .await;
-    each(bed, &["DROP TABLE sample"]).await;
+    testbed
+        .same(&[
+            "SELECT id FROM sample WHERE day IS NULL ORDER BY id",
+            "SELECT id FROM sample WHERE (id = 7 OR day IS NULL) AND seen IS NOT NULL ORDER BY id",
+            "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
+        ])
+        .await;
+    each(testbed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
+pub async fn are_bound_as_at_one_server(testbed: &mut Testbed) {
     each(
-        bed,
+        testbed,
         &["CREATE TABLE sample (id BIGINT PRIMARY KEY, b LONGBLOB)"],
     )
     .await;
     let long: Vec<u8> = (0..40_000_000_u32).map(|it| it as u8).collect();
     let mut raw = crate::raw::RawClient::login(
-        bed.router.handle.local_address().port(),
+        testbed.router.handle.local_address().port(),
         crate::raw::NEW,
         "caching_sha2_password",
     );
@@ -307,7 +310,7 @@ pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
     }
     let sql = "SELECT CRC32(b) FROM sample WHERE id = 22";
     assert_eq!(
-        number(&mut bed.spread, sql).await,
+        number(&mut testbed.spread, sql).await,
         i64::from(crc32fast::hash(&long))
     );
     // Each quote takes two bytes in SQL text.
@@ -316,17 +319,17 @@ pub async fn are_bound_as_at_one_server(bed: &mut Bed) {
         &[&vec![b'\''; 40_000_000]],
     );
     assert_eq!(quotes.error, Some(1153));
-    each(bed, &["DROP TABLE sample"]).await;
+    each(testbed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn ignore_the_select_limit_of_any_session(bed: &mut Bed) {
+pub async fn ignore_the_select_limit_of_any_session(testbed: &mut Testbed) {
     // The table's metadata is not cached yet, and the first session to use it has an `sql_select_limit`.
     each(
-        bed,
+        testbed,
         &["CREATE TABLE copy (id BIGINT PRIMARY KEY, name VARCHAR(100), amount INT)"],
     )
     .await;
-    let [mut spread, mut whole] = sessions(bed, "SET sql_select_limit = 1").await;
+    let [mut spread, mut whole] = sessions(testbed, "SET sql_select_limit = 1").await;
     for session in [&mut spread, &mut whole] {
         run(session, "INSERT INTO copy SELECT * FROM product").await;
         assert_eq!(session.affected_rows(), 5);
@@ -337,7 +340,7 @@ pub async fn ignore_the_select_limit_of_any_session(bed: &mut Bed) {
             .unwrap();
         assert_eq!(rows.len(), 1);
     }
-    each(bed, &["UPDATE copy SET id = id + 100"]).await;
-    assert_stored(bed, "name, amount", "copy", "sql_select_limit").await;
-    each(bed, &["DROP TABLE copy"]).await;
+    each(testbed, &["UPDATE copy SET id = id + 100"]).await;
+    assert_stored(testbed, "name, amount", "copy", "sql_select_limit").await;
+    each(testbed, &["DROP TABLE copy"]).await;
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn delete(stage: &mut Stage) -> Result<Revision, String> {
     stage
-        .wish(|desk| desk.delete_replica_set(&set_name(0)))
+        .wish(|leader| leader.delete_replica_set(&set_name(0)))
         .map_err(|it| it.to_string())
 }
 
@@ -44,14 +44,16 @@ fn a_deleted_replica_set_keeps_its_backups_and_its_name() {
     );
     assert!(stage.core.state().replica_sets.is_empty());
     assert_eq!(stage.states(), [BackupState::Verified, BackupState::Failed]);
-    assert_eq!(backup::alarms(&stage.scene(), &Stocktaking::default()), []);
-    let id = stage.scene().newest_proven().unwrap().id.clone();
+    assert_eq!(backup::alarms(&stage.context(), &StoreScan::default()), []);
+    let id = stage.context().newest_proven().unwrap().id.clone();
     for (change, is_done) in [
         (BackupChange::Verify, false),
         (BackupChange::Delete { force: true }, true),
     ] {
         assert_eq!(
-            stage.wish(|desk| desk.change_backup(&id, change)).is_ok(),
+            stage
+                .wish(|leader| leader.change_backup(&id, change))
+                .is_ok(),
             is_done
         );
     }

@@ -6,11 +6,11 @@ use super::*;
 
 impl Stage {
     fn worker(&self) -> Option<TabletAlias> {
-        self.scene().backups().last()?.worker.clone()
+        self.context().backups().last()?.worker.clone()
     }
 
     fn may_collect(&self) -> bool {
-        backup::note(&self.scene(), Finding::CollectionBegins).is_some()
+        backup::note(&self.context(), Finding::CollectionBegins).is_some()
     }
 }
 
@@ -38,7 +38,7 @@ fn a_backup_donor_with_the_most_writes_is_promoted_and_stops_its_backup() {
 fn a_backup_moves_off_the_primary_when_a_tablet_needs_a_clone() {
     let mut stage = Stage::proven();
     stage
-        .wish(|desk| desk.create_backup("", Some(&alias(0)), true))
+        .wish(|leader| leader.create_backup("", Some(&alias(0)), true))
         .unwrap();
     stage.later(0);
     assert_eq!(stage.worker(), Some(alias(0)));

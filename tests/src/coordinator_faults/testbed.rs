@@ -6,26 +6,26 @@ use std::path::Path;
 use anyhow::Context;
 
 use super::{MEMBERS, member::Member};
-use crate::bed::{namespaces, network};
+use crate::testbed::{namespaces, network};
 
 /// The fixture: the coordinators under test.
-pub struct Bed {
+pub struct Testbed {
     pub members: Vec<Member>,
 }
 
-impl Bed {
+impl Testbed {
     /// Creates the network and disks, and starts the members. Must run in its own [`namespaces`].
     pub fn make(program: &Path, directory: &Path) -> anyhow::Result<Self> {
         namespaces::hide_names()?;
         network::make(MEMBERS).context("make a network between namespaces")?;
         let members = (0..MEMBERS).map(|number| Member::make(number, program, directory));
-        let mut bed = Self {
+        let mut testbed = Self {
             members: members.collect::<anyhow::Result<_>>()?,
         };
-        for member in &mut bed.members {
+        for member in &mut testbed.members {
             member.start()?;
         }
-        Ok(bed)
+        Ok(testbed)
     }
 
     /// Repairs all faults, and restarts stopped members.

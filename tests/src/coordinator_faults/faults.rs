@@ -13,12 +13,12 @@ use vt_sim::random::Random;
 
 use super::{
     MEMBERS,
-    bed::Bed,
     diary::Diary,
     observer::Observed,
     plan::{Episode, Injury, Whom},
+    testbed::Testbed,
 };
-use crate::bed::network;
+use crate::testbed::network;
 
 /// The rate of a slowed link, low enough that packets queue.
 const SLOW_KBIT: u32 = 256;
@@ -27,7 +27,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Executes a fault plan.
 pub struct Faults {
-    pub bed: Bed,
+    pub testbed: Testbed,
     pub diary: Arc<Diary>,
     pub observed: Arc<Observed>,
     pub random: Random,
@@ -47,7 +47,7 @@ impl Faults {
             }
             self.wait(episode.hold)?;
             self.diary.note("heal");
-            self.bed.heal()?;
+            self.testbed.heal()?;
             self.wait(episode.rest)?;
         }
         Ok(self)
@@ -57,7 +57,7 @@ impl Faults {
     pub fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + time;
         loop {
-            for found in self.bed.ended_by_themselves()? {
+            for found in self.testbed.ended_by_themselves()? {
                 self.diary.find(found);
             }
             let left = end.saturating_duration_since(Instant::now());
@@ -94,7 +94,7 @@ impl Faults {
     }
 
     fn hit(&mut self, injury: Injury, number: usize) -> anyhow::Result<()> {
-        let member = &mut self.bed.members[number];
+        let member = &mut self.testbed.members[number];
         let mut peers = network::others(number, MEMBERS);
         match injury {
             Injury::Kill => member.kill(),

@@ -18,11 +18,11 @@ use super::{
     timeline::Why,
 };
 use crate::{
-    bed::{namespaces, network},
     cluster::{
         login::Login,
         view::{Cluster, ReplicaSet},
     },
+    testbed::{namespaces, network},
 };
 
 /// The timeout of a wait: longer than any step takes, even on a slow machine.
@@ -43,7 +43,7 @@ pub const EVERYTHING: &[Program] = &[
 ];
 
 /// A running cluster. Its processes end with the namespaces.
-pub struct Bed {
+pub struct Testbed {
     pub files: Files,
     pub hosts: Vec<Host>,
 }
@@ -57,7 +57,7 @@ pub struct Event {
     pub message: String,
 }
 
-impl Bed {
+impl Testbed {
     /// Creates the network, disks and files, starts all programs, and waits until the keyspace is writable. Must run in
     /// its own [`namespaces`].
     pub async fn make(programs: &Path, directory: &Path) -> anyhow::Result<Self> {
@@ -65,15 +65,15 @@ impl Bed {
         network::make(HOSTS_MAX).context("make a network between namespaces")?;
         let files = Files::write(programs, directory)?;
         let hosts = (0..=FRONT).map(|number| Host::make(number, &files));
-        let mut bed = Self {
+        let mut testbed = Self {
             hosts: hosts.collect::<anyhow::Result<_>>()?,
             files,
         };
-        bed.hosts.iter_mut().try_for_each(Host::start)?;
-        bed.wait_until_whole(FIRST_START).await?;
+        testbed.hosts.iter_mut().try_for_each(Host::start)?;
+        testbed.wait_until_whole(FIRST_START).await?;
         let create = ["keyspace", "create", KEYSPACE, "--replica-set", REPLICA_SET];
-        bed.vtctl(&create).await?;
-        Ok(bed)
+        testbed.vtctl(&create).await?;
+        Ok(testbed)
     }
 
     /// Starts three more hosts, with the tablets of the second replica set, and waits until it serves.

@@ -11,11 +11,11 @@ use vt_sim::check::{
 
 use super::{
     MEMBERS,
-    bed::Bed,
     clients::{RECORDS, record},
     observer::look,
     recorder::Recorder,
     register::{Failure, Register},
+    testbed::Testbed,
 };
 
 /// How long a repaired group may take until every member is up to date and answers.
@@ -111,9 +111,9 @@ pub fn judge(history: &History, places: &[TimedAnswer]) -> Vec<String> {
 }
 
 /// The lines of the members' logs that show a panic or a broken invariant.
-pub fn bad_words(bed: &Bed) -> Vec<String> {
+pub fn bad_words(testbed: &Testbed) -> Vec<String> {
     let mut found = Vec::new();
-    for member in &bed.members {
+    for member in &testbed.members {
         let said = member.said();
         let bad = said
             .lines()

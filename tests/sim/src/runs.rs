@@ -41,22 +41,22 @@ pub trait Simulation: Clone + Sync + RefUnwindSafe {
     /// The counters that a run collects, apart from its violations.
     type Seen: Clone + Debug + Default + PartialEq;
 
-    fn telling(&mut self) -> &mut RunOptions;
+    fn run_options(&mut self) -> &mut RunOptions;
 
     fn run(&self) -> RunResult<Self::Seen>;
 
     /// The same run with only these faults of its schedule.
     fn with_faults(&self, only: Vec<usize>) -> Self {
-        let mut story = self.clone();
-        story.telling().only_faults = Some(only);
-        story
+        let mut simulation = self.clone();
+        simulation.run_options().only_faults = Some(only);
+        simulation
     }
 
     /// The same run with tracing enabled.
     fn aloud(&self) -> Self {
-        let mut story = self.clone();
-        story.telling().aloud = true;
-        story
+        let mut simulation = self.clone();
+        simulation.run_options().aloud = true;
+        simulation
     }
 }
 
@@ -80,8 +80,8 @@ impl<Seen> RunResult<Seen> {
 }
 
 /// Executes a run. A panic in the code under test is reported as a violation.
-pub fn tell<S: Simulation>(story: &S) -> RunResult<S::Seen> {
-    panic::catch_unwind(|| story.run()).unwrap_or_else(|cause| {
+pub fn tell<S: Simulation>(simulation: &S) -> RunResult<S::Seen> {
+    panic::catch_unwind(|| simulation.run()).unwrap_or_else(|cause| {
         let text = cause
             .downcast_ref::<String>()
             .cloned()
@@ -96,7 +96,7 @@ pub fn tell<S: Simulation>(story: &S) -> RunResult<S::Seen> {
 /// Runs the seeds on two threads until `enough` fail with a `wanted` violation. Returns those, lowest seed first.
 pub fn failing<S: Simulation>(
     seeds: impl IntoIterator<Item = u64>,
-    story: impl Fn(u64) -> S + Sync,
+    simulation: impl Fn(u64) -> S + Sync,
     wanted: impl Fn(&str) -> bool + Sync,
     enough: usize,
 ) -> Vec<(u64, Violation)> {
@@ -115,7 +115,7 @@ pub fn failing<S: Simulation>(
                 let seconds = started.elapsed().as_secs();
                 println!("{index} of {} seeds in {seconds} s", seeds.len());
             }
-            if let Some(violation) = tell(&story(*seed)).violation
+            if let Some(violation) = tell(&simulation(*seed)).violation
                 && wanted(&violation)
             {
                 println!("seed {seed}: {violation}");
@@ -133,12 +133,15 @@ pub fn failing<S: Simulation>(
 }
 
 /// Asserts that no run fails. The first failing one is shrunk and shown.
-pub fn hold<S: Simulation>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(u64) -> S + Sync) {
-    let found = failing(seeds, &story, |_| true, FAILING_ENOUGH);
+pub fn hold<S: Simulation>(
+    seeds: impl IntoIterator<Item = u64>,
+    simulation: impl Fn(u64) -> S + Sync,
+) {
+    let found = failing(seeds, &simulation, |_| true, FAILING_ENOUGH);
     let Some((seed, violation)) = found.first() else {
         return;
     };
-    let (faults, shortest) = shortest(&story(*seed));
+    let (faults, shortest) = shortest(&simulation(*seed));
     panic!(
         "seed {seed}: {violation}\nit needs the faults {faults:?}: {}\n{}\nall that fail: {found:#?}",
         shortest.violation.as_deref().unwrap_or_default(),
@@ -147,8 +150,8 @@ pub fn hold<S: Simulation>(seeds: impl IntoIterator<Item = u64>, story: impl Fn(
 }
 
 /// The fewest faults with which the run still fails, found by leaving out ever smaller groups of them.
-fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
-    let mut kept: Vec<usize> = (0..tell(story).faults).collect();
+fn shortest<S: Simulation>(simulation: &S) -> (Vec<usize>, RunResult<S::Seen>) {
+    let mut kept: Vec<usize> = (0..tell(simulation).faults).collect();
     let mut part = kept.len().div_ceil(2);
     let mut runs = 0;
     while part >= 1 && runs < SHRINK_RUNS_MAX {
@@ -157,7 +160,10 @@ fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
             let mut fewer = kept.clone();
             fewer.drain(start..(start + part).min(kept.len()));
             runs += 1;
-            if tell(&story.with_faults(fewer.clone())).violation.is_some() {
+            if tell(&simulation.with_faults(fewer.clone()))
+                .violation
+                .is_some()
+            {
                 kept = fewer;
             } else {
                 start += part;
@@ -165,7 +171,7 @@ fn shortest<S: Simulation>(story: &S) -> (Vec<usize>, RunResult<S::Seen>) {
         }
         part = if part == 1 { 0 } else { part.div_ceil(2) };
     }
-    let outcome = tell(&story.with_faults(kept.clone()).aloud());
+    let outcome = tell(&simulation.with_faults(kept.clone()).aloud());
     (kept, outcome)
 }
 
@@ -178,13 +184,13 @@ pub struct Seeds {
 
 impl Seeds {
     /// Asserts that the runs of 1/`share` of the seeds pass, or replays the single seed that was requested.
-    pub fn hold<S: Simulation>(&self, share: u64, story: impl Fn(u64) -> S + Sync) {
+    pub fn hold<S: Simulation>(&self, share: u64, simulation: impl Fn(u64) -> S + Sync) {
         if let Some(seed) = self.number("SEED") {
-            return replay(seed, &story(seed));
+            return replay(seed, &simulation(seed));
         }
         let first = self.number("FIRST").unwrap_or(1);
         let count = self.number("SEEDS").unwrap_or(self.usual) / share;
-        hold(first..first + count, story);
+        hold(first..first + count, simulation);
     }
 
     fn number(&self, name: &str) -> Option<u64> {
@@ -195,8 +201,8 @@ impl Seeds {
     }
 }
 
-fn replay<S: Simulation>(seed: u64, story: &S) {
-    let outcome = tell(&story.aloud());
+fn replay<S: Simulation>(seed: u64, simulation: &S) {
+    let outcome = tell(&simulation.aloud());
     for line in &outcome.trace {
         println!("{line}");
     }
@@ -222,9 +228,9 @@ pub fn once_failed(file: &str) -> Vec<u64> {
 }
 
 /// Asserts that runs are deterministic: the same seed twice gives the same trace and outcome.
-pub fn replays<S: Simulation>(story: impl Fn(u64) -> S) {
+pub fn replays<S: Simulation>(simulation: impl Fn(u64) -> S) {
     for seed in [1, 2, 3] {
-        let [once, again] = [(); 2].map(|()| tell(&story(seed).aloud()));
+        let [once, again] = [(); 2].map(|()| tell(&simulation(seed).aloud()));
         assert!(once == again, "seed {seed} told two stories");
     }
 }

@@ -16,11 +16,11 @@ use nix::{
 
 use super::MEMBERS;
 use crate::{
-    bed::{
+    pki,
+    testbed::{
         disk::Disk,
         network::{self, GRPC_PORT, HTTP_PORT},
     },
-    pki,
 };
 
 /// How long a process may take to exit: a clean stop transfers leadership first, and the machine may be busy.

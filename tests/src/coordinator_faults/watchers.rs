@@ -186,7 +186,7 @@ impl ReceivedChanges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fire::register::wire_record;
+    use crate::coordinator_faults::register::wire_record;
     use vt_sim::check::linearizable::Change;
 
     fn update(revision: u64, full: bool, records: &[(&str, u64, Option<&str>)]) -> RecordsUpdate {

@@ -10,7 +10,7 @@ use vt_proto::wire::{self, admin_client::AdminClient, records_client::RecordsCli
 use vt_sim::check::linearizable::{Answer, Change};
 
 use super::MEMBERS;
-use crate::bed::network::{self, GRPC_PORT};
+use crate::testbed::network::{self, GRPC_PORT};
 
 /// The records are the vschemas of tables in this keyspace.
 pub const KEYSPACE: &str = "fire";

@@ -1,4 +1,4 @@
-//! The store prefix (`Shelf`) for one lineage of one replica set. It records the lineage's origin, how its epochs
+//! The store prefix (`StorePrefix`) for one lineage of one replica set. It records the lineage's origin, how its epochs
 //! ended, and the manifests of its backups.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(crate) fn epoch_of(stream: &str) -> Option<u64> {
 
 /// The part of a store that belongs to one lineage of one replica set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Shelf {
+pub struct StorePrefix {
     pub set: String,
     /// A newer lineage has a larger number.
     pub lineage: u64,
@@ -36,7 +36,8 @@ pub struct Shelf {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub id: String,
-    pub shelf: Shelf,
+    #[serde(rename = "shelf")]
+    pub prefix: StorePrefix,
     pub tablet: String,
     pub epoch: u64,
     pub server_version: String,
@@ -63,7 +64,7 @@ pub struct Manifest {
 /// The parent of a lineage, and the GTID set at which the lineage branched from it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
-    pub parent: Shelf,
+    pub parent: StorePrefix,
     #[serde(with = "gtid_text")]
     pub start: GtidSet,
     pub time_ms: u64,
@@ -83,7 +84,7 @@ fn plain(name: &str) -> Result<&str> {
     })
 }
 
-impl Shelf {
+impl StorePrefix {
     pub(crate) fn name(&self, rest: &str) -> Result<String> {
         Ok(format!(
             "sets/{}/{:020}/{rest}",
@@ -104,53 +105,53 @@ impl Shelf {
 impl Manifest {
     /// The map's object name. It has the time, as an earlier attempt with this id may have left a map but no manifest.
     pub(crate) fn map_name(&self) -> Result<String> {
-        self.shelf
+        self.prefix
             .name(&format!("maps/{}-{}", plain(&self.id)?, self.end_ms))
     }
 
     pub(crate) fn pack_list_name(&self) -> Result<String> {
-        self.shelf
+        self.prefix
             .name(&format!("packlists/{}-{}", plain(&self.id)?, self.end_ms))
     }
 }
 
 impl Store {
-    pub async fn shelves(&self) -> Result<Vec<Shelf>> {
-        let mut shelves = Vec::new();
+    pub async fn prefixes(&self) -> Result<Vec<StorePrefix>> {
+        let mut prefixes = Vec::new();
         for set in self.objects.folders("sets").await? {
             if is_plain(&set) {
-                shelves.extend(self.shelves_of(&set).await?);
+                prefixes.extend(self.prefixes_of(&set).await?);
             }
         }
-        Ok(shelves)
+        Ok(prefixes)
     }
 
-    pub(crate) async fn shelves_of(&self, set: &str) -> Result<Vec<Shelf>> {
+    pub(crate) async fn prefixes_of(&self, set: &str) -> Result<Vec<StorePrefix>> {
         let names = self
             .objects
             .folders(&format!("sets/{}", plain(set)?))
             .await?;
         let lineages = names.iter().filter_map(|name| name.parse().ok());
         Ok(lineages
-            .map(|lineage| Shelf {
+            .map(|lineage| StorePrefix {
                 set: set.to_owned(),
                 lineage,
             })
             .collect())
     }
 
-    /// Records that the lineage `shelf` branches from `parent` at the GTID set `start`.
+    /// Records that the lineage `prefix` branches from `parent` at the GTID set `start`.
     pub async fn begin_lineage(
         &self,
-        shelf: &Shelf,
-        parent: &Shelf,
+        prefix: &StorePrefix,
+        parent: &StorePrefix,
         start: &GtidSet,
     ) -> Result<()> {
-        let name = shelf.name("origin")?;
-        match self.origin(shelf).await? {
+        let name = prefix.name("origin")?;
+        match self.origin(prefix).await? {
             Some(known) if known.parent == *parent && known.start == *start => Ok(()),
             Some(_) => Err(StoreError::Conflict(name)),
-            None if shelf == parent => Err(StoreError::Config(
+            None if prefix == parent => Err(StoreError::Config(
                 "a lineage cannot be its own parent".into(),
             )),
             None => {
@@ -167,16 +168,16 @@ impl Store {
         }
     }
 
-    pub(crate) async fn origin(&self, shelf: &Shelf) -> Result<Option<Origin>> {
-        match self.document(&shelf.name("origin")?).await {
+    pub(crate) async fn origin(&self, prefix: &StorePrefix) -> Result<Option<Origin>> {
+        match self.document(&prefix.name("origin")?).await {
             Err(StoreError::Missing(_)) => Ok(None),
             other => other.map(Some),
         }
     }
 
     /// Records the end of an epoch. Transactions archived in it or earlier stay valid only if they are in `kept`.
-    pub async fn end_epoch(&self, shelf: &Shelf, epoch: u64, kept: &GtidSet) -> Result<()> {
-        let name = shelf.epoch_name(epoch)?;
+    pub async fn end_epoch(&self, prefix: &StorePrefix, epoch: u64, kept: &GtidSet) -> Result<()> {
+        let name = prefix.epoch_name(epoch)?;
         match self.document::<EpochEnd>(&name).await {
             Ok(end) if end.kept == *kept => Ok(()),
             Ok(_) => Err(StoreError::Conflict(name)),
@@ -189,12 +190,12 @@ impl Store {
     }
 
     /// The transactions that were kept from each finished epoch.
-    pub(crate) async fn epoch_ends(&self, shelf: &Shelf) -> Result<BTreeMap<u64, GtidSet>> {
+    pub(crate) async fn epoch_ends(&self, prefix: &StorePrefix) -> Result<BTreeMap<u64, GtidSet>> {
         let read = |epoch| async move {
-            let end: EpochEnd = self.document(&shelf.epoch_name(epoch)?).await?;
+            let end: EpochEnd = self.document(&prefix.epoch_name(epoch)?).await?;
             Ok((epoch, end.kept))
         };
-        let epochs = self.numbers(&shelf.name("epochs")?).await?;
+        let epochs = self.numbers(&prefix.name("epochs")?).await?;
         stream::iter(epochs)
             .map(read)
             .buffered(READS_AT_ONCE)
@@ -205,10 +206,10 @@ impl Store {
     /// The highest epoch recorded in the store, in any lineage of the replica set.
     pub async fn newest_epoch(&self, set: &str) -> Result<u64> {
         let mut epochs = Vec::new();
-        for shelf in self.shelves_of(set).await? {
-            let ended = self.numbers(&shelf.name("epochs")?).await?;
-            let streams = self.objects.folders(&shelf.name("log")?).await?;
-            let backups = self.backups(&shelf).await?;
+        for prefix in self.prefixes_of(set).await? {
+            let ended = self.numbers(&prefix.name("epochs")?).await?;
+            let streams = self.objects.folders(&prefix.name("log")?).await?;
+            let backups = self.backups(&prefix).await?;
             epochs.extend(ended.iter().map(|epoch| epoch.saturating_add(1)));
             epochs.extend(streams.iter().filter_map(|stream| epoch_of(stream)));
             epochs.extend(backups.iter().map(|backup| backup.epoch));
@@ -217,14 +218,14 @@ impl Store {
     }
 
     /// The backups whose manifests can be read, oldest first. [`Store::check`] names the others.
-    pub async fn backups(&self, shelf: &Shelf) -> Result<Vec<Manifest>> {
-        self.readable_backups(shelf, &mut Vec::new()).await
+    pub async fn backups(&self, prefix: &StorePrefix) -> Result<Vec<Manifest>> {
+        self.readable_backups(prefix, &mut Vec::new()).await
     }
 
-    pub(crate) async fn backup_ids(&self, shelf: &Shelf) -> Result<Vec<String>> {
+    pub(crate) async fn backup_ids(&self, prefix: &StorePrefix) -> Result<Vec<String>> {
         let names = self
             .objects
-            .list(&shelf.name("backups")?)
+            .list(&prefix.name("backups")?)
             .await?
             .into_keys();
         Ok(names.filter(|id| is_plain(id)).collect())
@@ -232,15 +233,15 @@ impl Store {
 
     pub(crate) async fn readable_backups(
         &self,
-        shelf: &Shelf,
+        prefix: &StorePrefix,
         problems: &mut Vec<String>,
     ) -> Result<Vec<Manifest>> {
         let mut backups = Vec::new();
-        let mut listed = self.objects.list(&shelf.name("backups")?).await?;
+        let mut listed = self.objects.list(&prefix.name("backups")?).await?;
         listed.retain(|id, _| is_plain(id));
-        self.keep_manifests(shelf, &listed);
+        self.keep_manifests(prefix, &listed);
         for (id, size) in listed {
-            match self.listed_manifest(shelf, &id, size).await {
+            match self.listed_manifest(prefix, &id, size).await {
                 // The backup has expired since the listing.
                 Err(StoreError::Missing(_)) => {}
                 read => backups.extend(unless_lost(read, problems)?),
@@ -250,14 +251,14 @@ impl Store {
         Ok(backups)
     }
 
-    pub async fn manifest(&self, shelf: &Shelf, id: &str) -> Result<Manifest> {
-        self.document(&shelf.manifest_name(id)?).await
+    pub async fn manifest(&self, prefix: &StorePrefix, id: &str) -> Result<Manifest> {
+        self.document(&prefix.manifest_name(id)?).await
     }
 
     /// Deletes a backup's manifest, map and list of packs. [`Store::collect`] later deletes the packs no longer needed.
-    pub async fn delete_backup(&self, shelf: &Shelf, id: &str) -> Result<()> {
-        let manifest = unless_lost(self.manifest(shelf, id).await, &mut Vec::new())?;
-        self.objects.delete(&shelf.manifest_name(id)?).await?;
+    pub async fn delete_backup(&self, prefix: &StorePrefix, id: &str) -> Result<()> {
+        let manifest = unless_lost(self.manifest(prefix, id).await, &mut Vec::new())?;
+        self.objects.delete(&prefix.manifest_name(id)?).await?;
         if let Some(manifest) = manifest {
             self.objects.delete(&manifest.map_name()?).await?;
             self.objects.delete(&manifest.pack_list_name()?).await?;

@@ -230,9 +230,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_generated_password_can_log_in() {
-        let door = ReplicaLogin::open("8.4.2").await.unwrap();
-        let (port, password) = (door.port, door.password.clone());
-        tokio::spawn(door.admit());
+        let login = ReplicaLogin::open("8.4.2").await.unwrap();
+        let (port, password) = (login.port, login.password.clone());
+        tokio::spawn(login.admit());
         let _silent = TcpStream::connect((Ipv4Addr::LOCALHOST, port))
             .await
             .unwrap();

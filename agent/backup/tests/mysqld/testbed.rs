@@ -22,7 +22,7 @@ use vt_backup::{
 use vt_client::{Account, Address, Connection};
 pub use vt_kit::PATIENCE;
 use vt_proto::gtid::GtidSet;
-use vt_store::{Key, Manifest, Moment, Progress, Shelf, Store, StoreConfig};
+use vt_store::{Key, Manifest, Moment, Progress, Store, StoreConfig, StorePrefix};
 
 pub fn mysqld() -> Mysqld {
     let user = nix::unistd::Uid::effective()
@@ -153,15 +153,15 @@ impl Archiver {
     }
 }
 
-pub struct Bed {
+pub struct Testbed {
     pub live: Running,
     pub store: Store,
-    pub shelf: Shelf,
+    pub prefix: StorePrefix,
     config: StoreConfig,
     folder: TempDir,
 }
 
-impl Bed {
+impl Testbed {
     pub async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [data, key, store] = ["live", "key", "store"].map(|name| folder.path().join(name));
@@ -176,7 +176,7 @@ impl Bed {
         Self {
             live: Running::start(&data).await,
             store,
-            shelf: Shelf {
+            prefix: StorePrefix {
                 set: "main".into(),
                 lineage: 0,
             },
@@ -191,7 +191,7 @@ impl Bed {
 
     pub fn order(&self, id: &str) -> Take {
         Take {
-            shelf: self.shelf.clone(),
+            prefix: self.prefix.clone(),
             id: id.into(),
             tablet: "zone1-100".into(),
             epoch: 1,
@@ -212,7 +212,7 @@ impl Bed {
     pub fn following(&self, source: &Running) -> Archive {
         Archive {
             cluster_id: "test-1".into(),
-            shelf: self.shelf.clone(),
+            prefix: self.prefix.clone(),
             epoch: 1,
             ended: Vec::new(),
             source: source.server.clone(),
@@ -238,7 +238,7 @@ impl Bed {
         backup: &str,
         into: &str,
     ) -> Result<Restored, BackupError> {
-        let plan = self.store.plan(&self.shelf, &moment, Some(backup)).await?;
+        let plan = self.store.plan(&self.prefix, &moment, Some(backup)).await?;
         let order = Restore {
             plan,
             mysqld: mysqld(),

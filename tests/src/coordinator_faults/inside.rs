@@ -1,5 +1,5 @@
 //! One run: sets up the fixture, clients and faults, then checks the result. It must already be inside its own
-//! namespaces: see [`crate::bed::namespaces`].
+//! namespaces: see [`crate::testbed::namespaces`].
 
 use std::{
     fs,
@@ -21,7 +21,6 @@ use vt_sim::{
 
 use super::{
     MEMBERS,
-    bed::Bed,
     clients::{CLIENTS, Client, Stage},
     diary::Diary,
     faults::Faults,
@@ -30,10 +29,11 @@ use super::{
     plan::plan,
     recorder::Recorder,
     register::Register,
+    testbed::Testbed,
     verdict::{self, CONVERGENCE},
     watchers::{ReceivedChanges, WATCHERS, Watcher},
 };
-use crate::{bed::network, pki};
+use crate::{pki, testbed::network};
 
 /// How long the members may take to elect their first leader.
 const FIRST_LEADER: Duration = Duration::from_secs(30);
@@ -56,7 +56,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     let plan = plan(settings.seed, settings.seconds);
     let hosts: Vec<String> = (0..MEMBERS).map(network::address).collect();
     let shown = pki::make(&settings.directory, &hosts)?;
-    let bed = Bed::make(&settings.program, &settings.directory)?;
+    let testbed = Testbed::make(&settings.program, &settings.directory)?;
     let began = Instant::now();
     let diary = Arc::new(Diary::begin(began));
     let stage = Stage {
@@ -74,7 +74,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     let mut random = Random::new(settings.seed);
     let crowd = Crowd::gather(&mut random, &shown.operator, &stage)?;
     let faults = Faults {
-        bed,
+        testbed,
         diary: diary.clone(),
         observed,
         random: random.fork("faults"),
@@ -167,13 +167,13 @@ async fn finish(
     let read = verdict::read_everywhere(register, &stage.recorder).await;
     found.extend(read.err().map(|it| it.to_string()));
     if !found.is_empty() {
-        for member in &faults.bed.members {
+        for member in &faults.testbed.members {
             member.tell_threads()?;
         }
     }
     faults.wait(Duration::ZERO)?;
     found.extend(stage.diary.findings());
-    found.extend(verdict::bad_words(&faults.bed));
+    found.extend(verdict::bad_words(&faults.testbed));
     let (history, places) = (stage.recorder.so_far(), stage.recorder.places());
     found.extend(crowd.watchers_end(&history).await);
     let judge = move || verdict::judge(&history, &places);

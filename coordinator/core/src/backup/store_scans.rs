@@ -33,16 +33,16 @@ pub enum Finding {
 }
 
 /// The commit that records a finding. None if the records already reflect it, or do not allow it.
-pub fn note(scene: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
-    let known = |id: &str| scene.backups().find(|it| it.id == id).cloned();
+pub fn note(context: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
+    let known = |id: &str| context.backups().find(|it| it.id == id).cloned();
     match finding {
         Finding::Present { id, .. } if known(&id).is_some() => None,
         Finding::Present { id, lineage, copy } => {
-            let mut backup = Backup::asked(scene.policy.set.clone(), id, lineage, copy.begin_ms);
+            let mut backup = Backup::asked(context.policy.set.clone(), id, lineage, copy.begin_ms);
             (backup.state, backup.copy) = (BackupState::Stored, Some(copy));
             // It may have been pinned or kept as a monthly backup, so it is pinned until an operator decides.
             backup.pinned = true;
-            Some(scene.with_backup(
+            Some(context.with_backup(
                 backup,
                 EventKind::BackupFound,
                 "was found in the store, and is pinned",
@@ -57,22 +57,26 @@ pub fn note(scene: &BackupContext<'_>, finding: Finding) -> Option<Commit> {
                 error: Some(why),
                 ..backup
             };
-            Some(scene.with_backup(backup, EventKind::BackupDamaged, &what))
+            Some(context.with_backup(backup, EventKind::BackupDamaged, &what))
         }
         Finding::Deleted { id } => {
             known(&id).filter(|it| it.state == BackupState::Deleting)?;
-            let mut commit = scene.with_policy(|_| ());
-            commit.delete(scene.state, RecordKey::Backup(scene.policy.set.clone(), id));
+            let mut commit = context.with_policy(|_| ());
+            commit.delete(
+                context.state,
+                RecordKey::Backup(context.policy.set.clone(), id),
+            );
             Some(commit)
         }
         Finding::CollectionBegins => {
-            let is_used = scene.backups().any(Backup::is_under_way)
-                || scene.restores().any(|it| it.is_under_way());
-            let is_free = !is_used && scene.policy.collecting_until_ms <= scene.now.unix_ms;
+            let is_used = context.backups().any(Backup::is_under_way)
+                || context.restores().any(|it| it.is_under_way());
+            let is_free = !is_used && context.policy.collecting_until_ms <= context.now.unix_ms;
             is_free.then(|| {
-                scene.with_policy(|it| it.collecting_until_ms = scene.now.unix_ms + COLLECT_MS_MAX)
+                context
+                    .with_policy(|it| it.collecting_until_ms = context.now.unix_ms + COLLECT_MS_MAX)
             })
         }
-        Finding::CollectionEnds => Some(scene.with_policy(|it| it.collecting_until_ms = 0)),
+        Finding::CollectionEnds => Some(context.with_policy(|it| it.collecting_until_ms = 0)),
     }
 }

@@ -2,7 +2,6 @@
 //! are killed, paused, partitioned and starved while clients write and read. The history is then checked. Needs root;
 //! leaves nothing behind.
 
-pub mod bed;
 pub mod clients;
 pub mod diary;
 pub mod faults;
@@ -13,6 +12,7 @@ pub mod observer;
 pub mod plan;
 pub mod recorder;
 pub mod register;
+pub mod testbed;
 pub mod verdict;
 pub mod watchers;
 
