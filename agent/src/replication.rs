@@ -22,8 +22,3 @@ pub mod users;
 mod tests;
 
 pub(crate) use crate::mysqld::quoted;
-
-/// Escapes a name for use inside backquotes in SQL.
-pub(crate) fn identifier(name: &str) -> String {
-    name.replace('`', "``")
-}

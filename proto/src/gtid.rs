@@ -17,7 +17,7 @@ impl GtidSource {
 
     /// Builds a source from its form in binary log events: the 16 bytes of the UUID, and a tag.
     pub fn from_bytes(uuid: [u8; 16], tag: &str) -> Result<Self, GtidError> {
-        let hex: String = uuid.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = crate::hex(&uuid);
         let parts = [
             &hex[..8],
             &hex[8..12],

@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use crate::hex;
 use crate::ids::KeyspaceName;
 
 /// Longest boundary in bytes; keyspace ids are 8 bytes.
@@ -203,10 +204,6 @@ pub fn check_cover<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Result
 fn without_zeros(bound: &[u8]) -> &[u8] {
     let length = bound.iter().rposition(|byte| *byte != 0);
     &bound[..length.map_or(0, |last| last + 1)]
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {

@@ -55,3 +55,12 @@ pub mod wire {
         serde::Serialize::serialize(&(!text.is_empty()).then_some(text), serializer)
     }
 }
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|b| format!("{b:02x}")).collect()
+}
+
+/// The gRPC metadata key in which a follower gives the leader's address.
+pub const LEADER_KEY: &str = "vitrail-leader";
+/// The gRPC metadata key that is `true` if the request may be retried with the same request id.
+pub const RETRYABLE_KEY: &str = "vitrail-retryable";

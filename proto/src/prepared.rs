@@ -11,9 +11,7 @@ pub fn part(bytes: &[u8]) -> String {
     let is_text = bytes.iter().all(is_plain) && !bytes.starts_with(b"0x");
     match is_text {
         true => bytes.iter().map(|byte| char::from(*byte)).collect(),
-        false => bytes
-            .iter()
-            .fold("0x".to_owned(), |text, byte| format!("{text}{byte:02x}")),
+        false => format!("0x{}", crate::hex(bytes)),
     }
 }
 

@@ -394,10 +394,7 @@ pub fn server_password(secret: &str, user: &str, mark: u32) -> String {
         .chain_update(inner)
         .finalize();
     // A server's password policy may require upper and lower case, digits and special characters.
-    outer.iter().fold("Vt-".to_owned(), |mut text, byte| {
-        text.push_str(&format!("{byte:02x}"));
-        text
-    })
+    format!("Vt-{}", crate::hex(&outer))
 }
 
 #[cfg(test)]

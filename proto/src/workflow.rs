@@ -403,10 +403,7 @@ pub enum Mark {
 impl Mark {
     /// Builds the SQL comment for this mark. Texts are hex-encoded, so that they cannot close the comment.
     pub fn comment(&self, id: u64) -> String {
-        let hex = |text: &str| {
-            let digits = String::from_iter(text.bytes().map(|it| format!("{it:02x}")));
-            format!("0x{digits}")
-        };
+        let hex = |text: &str| format!("0x{}", crate::hex(text.as_bytes()));
         match self {
             Self::Internal => format!("{DDL_MARK}{id} internal */ "),
             Self::Switch => format!("{DDL_MARK}{id} switch */ "),

@@ -18,9 +18,10 @@ use crate::{
     restore::{Restored, lap, revive},
     rows::STEP_TIME_MAX,
     scratch::Mysqld,
-    server::{Queries as _, Server, identifier},
+    server::{Queries as _, Server},
     tables::{NEUTRAL_SESSION, Table},
 };
+use vt_sql::splice::quoted_name;
 
 /// The name prefix of restored tables until all of them are complete.
 const UNFINISHED: &str = "_vt_restoring_";
@@ -190,8 +191,11 @@ async fn copy_all(
     }
     order.drop_unfinished(live).await?;
     for (_, to) in &order.schemas {
-        live.run(&format!("CREATE DATABASE IF NOT EXISTS {}", identifier(to)))
-            .await?;
+        live.run(&format!(
+            "CREATE DATABASE IF NOT EXISTS {}",
+            quoted_name(to)
+        ))
+        .await?;
     }
     progress.begin("copying rows", 0);
     let (mut rows, mut renames, mut recomputed) = (0, Vec::new(), Vec::new());

@@ -6,9 +6,10 @@ use vt_sql::value::hex;
 
 use crate::{
     error::Result,
-    server::{Queries as _, identifier},
+    server::Queries as _,
     tables::{Column, Table},
 };
+use vt_sql::splice::quoted_name;
 
 /// The most members that MySQL allows in a SET.
 const SET_MEMBERS_MAX: u64 = 64;
@@ -26,7 +27,7 @@ pub async fn read(
         .query(&format!("SHOW CREATE TABLE {table}"), QUERY_TIME_MAX)
         .await?;
     let created = rows.first().and_then(|row| row.get(1)?.as_deref());
-    let name = format!("CREATE TABLE {}", identifier(&table.name));
+    let name = format!("CREATE TABLE {}", quoted_name(&table.name));
     let definition = created.and_then(|it| match it.strip_prefix(name.as_bytes())? {
         all if keeps_foreign_keys => Some(all.to_vec()),
         all => without_foreign_keys(all),
@@ -38,7 +39,7 @@ pub async fn read(
         .filter(|it| matches!(&it.kind[..], "enum" | "set"));
     for column in named.filter(|it| it.definition.contains('?')) {
         let members = members(server, table, column).await?.join(",");
-        let name = format!("\n  {} ", identifier(&column.name));
+        let name = format!("\n  {} ", quoted_name(&column.name));
         let shown = format!("{name}{}", column.definition);
         let at = definition
             .windows(shown.len())
@@ -52,8 +53,8 @@ pub async fn read(
 
 /// The members of an ENUM or SET as literals. Their exact bytes can only be read from rows that contain them.
 async fn members(server: &mut Connection, table: &Table, column: &Column) -> Result<Vec<String>> {
-    let probe = format!("{}._vt_members", identifier(&table.schema));
-    let name = identifier(&column.name);
+    let probe = format!("{}._vt_members", quoted_name(&table.schema));
+    let name = quoted_name(&column.name);
     // This may overcount, because members can contain commas. A number beyond the last member is stored as 0.
     let count = column.definition.split(',').count() as u64;
     let numbers: Vec<_> = match &column.kind[..] {

@@ -10,9 +10,10 @@ use vt_store::Progress;
 
 use crate::{
     error::{BackupError, Result},
-    server::{Queries as _, identifier},
+    server::Queries as _,
     tables::{Column, Table},
 };
+use vt_sql::splice::quoted_name;
 
 /// Each INSERT is a transaction that the replicas must acknowledge, so it stays small.
 const INSERT_LENGTH: usize = 1 << 20;
@@ -53,7 +54,7 @@ impl RowCopy {
         (target, to): (&mut Connection, &Table),
         columns: Vec<Column>,
     ) -> Result<Self> {
-        let names: Vec<_> = columns.iter().map(|it| identifier(&it.name)).collect();
+        let names: Vec<_> = columns.iter().map(|it| quoted_name(&it.name)).collect();
         let forms: Vec<_> = columns.iter().map(|it| Form::as_stored(&it.kind)).collect();
         let list = forms.iter().zip(&names).map(|(form, it)| form.select(it));
         // The extra `0` keeps the SELECT valid for a table that has only generated columns.

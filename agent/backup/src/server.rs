@@ -7,6 +7,7 @@ use vt_proto::gtid::GtidSet;
 use vt_wire::Malformed;
 
 use crate::error::{BackupError, Result};
+use vt_sql::value::hex;
 
 /// The timeout for statements that read a whole table or server.
 pub(crate) const SCAN_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -127,14 +128,9 @@ pub(crate) fn release(version: &str) -> [u32; 3] {
     })
 }
 
-pub(crate) fn identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 /// Formats text as a SQL literal that means the same in every SQL mode.
 pub(crate) fn constant(text: &str) -> String {
-    let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("_utf8mb4 X'{digits}'")
+    format!("_utf8mb4 X'{}'", hex(text.as_bytes()))
 }
 
 /// A random single-use password, short enough for CHANGE REPLICATION SOURCE.

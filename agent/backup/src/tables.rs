@@ -8,8 +8,9 @@ use vt_sql::base_table::NOT_A_VIEW;
 
 use crate::{
     error::{BackupError, Result},
-    server::{Queries as _, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant, identifier},
+    server::{Queries as _, SCAN_TIME_MAX, SYSTEM_SCHEMAS, constant},
 };
+use vt_sql::splice::quoted_name;
 
 /// Session settings under which a value has the same text on every server, and can be inserted back unchanged.
 pub const NEUTRAL_SESSION: &str = "SET SESSION time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', \
@@ -40,7 +41,12 @@ pub struct Digest {
 /// Formats the table as a quoted `schema`.`name` for use in SQL.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", identifier(&self.schema), identifier(&self.name))
+        write!(
+            f,
+            "{}.{}",
+            quoted_name(&self.schema),
+            quoted_name(&self.name)
+        )
     }
 }
 
@@ -53,7 +59,7 @@ impl fmt::Display for Digest {
 impl Column {
     /// An expression whose text differs for different values. To catch the copier's bugs, it shares no code with it.
     fn exact(&self) -> String {
-        let name = identifier(&self.name);
+        let name = quoted_name(&self.name);
         match self.kind.as_str() {
             // A FLOAT is printed with six digits.
             "float" => format!("CAST({name} AS DOUBLE)"),

@@ -30,6 +30,7 @@ use vt_sql::{
 };
 
 use crate::sharding::Refusal;
+use vt_sql::value::hex;
 
 pub use renames::Renames;
 pub use session::{Fact, with_facts};
@@ -155,8 +156,7 @@ fn qualifiers(sql: &[u8], place: &AnsweringShard<'_>, statement: &Statement) -> 
 fn literal(text: &str) -> String {
     match text.contains('\\') {
         true => {
-            let hex: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-            format!("_utf8mb4 x'{hex}'")
+            format!("_utf8mb4 x'{}'", hex(text.as_bytes()))
         }
         false => format!("'{}'", text.replace('\'', "''")),
     }

@@ -14,6 +14,7 @@ use vt_sql::{Flush, Kind, LexOptions, Lexer, Scope, Show, Span, Statement, Trait
 use super::error::RouterError;
 use super::state::{Database, SYSTEM_SCHEMAS};
 use super::users::Needs;
+use vt_sql::splice::quoted_name;
 
 /// Every user may read this schema, because clients query its table metadata all the time.
 const INFORMATION_SCHEMA: &str = "information_schema";
@@ -148,7 +149,7 @@ pub fn open_tables_of(
     };
     let statement = classify(sql, options);
     let found = *all_open_tables(sql, options).first()?;
-    let from = format!(" FROM `{}` ", name.replace('`', "``"));
+    let from = format!(" FROM {} ", quoted_name(name));
     (matches!(statement.kind, Kind::Show(_)) && found.start == statement.span.start)
         .then(|| [&sql[..found.end], from.as_bytes(), &sql[found.end..]].concat())
 }
@@ -290,21 +291,21 @@ pub fn denied(user: &User, database: &str) -> RouterError {
 /// The user's rights in the format of SHOW GRANTS.
 #[must_use]
 pub fn grants(user: &User) -> Vec<String> {
-    let name = user.name.as_str().replace('`', "``");
+    let name = quoted_name(user.name.as_str());
     let mut lines = Vec::new();
     if user.rights_everywhere() == Rights::NONE {
-        lines.push(format!("GRANT USAGE ON *.* TO `{name}`@`%`"));
+        lines.push(format!("GRANT USAGE ON *.* TO {name}@`%`"));
     }
     for (place, rights) in &user.grants {
         let (privileges, object) = match place {
             GrantScope::Everywhere => (privileges(*rights), "*.*".to_owned()),
-            GrantScope::Keyspace(name) => (privileges(*rights), format!("`{name}`.*")),
+            GrantScope::Keyspace(name) => (privileges(*rights), format!("{name}.*")),
             GrantScope::Table(keyspace, table) => (
                 tables::privileges(*rights),
                 format!("`{keyspace}`.{}", vt_sql::splice::quoted_name(table)),
             ),
         };
-        lines.push(format!("GRANT {privileges} ON {object} TO `{name}`@`%`"));
+        lines.push(format!("GRANT {privileges} ON {object} TO {name}@`%`"));
     }
     lines
 }

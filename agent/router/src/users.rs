@@ -18,6 +18,7 @@ use vt_proto::user::{GrantScope, PasswordHashes, Rights};
 use vt_wire::auth::DoubleHashes;
 
 use self::rate_limit::Pace;
+use vt_sql::value::hex;
 
 /// Permission bits of group and others: none may be set on a users file.
 const FORBIDDEN_MODE_BITS: u32 = 0o077;
@@ -165,15 +166,11 @@ pub fn render(users: &[User]) -> Result<String, toml::ser::Error> {
         .iter()
         .map(|user| UserEntry {
             name: user.name.clone(),
-            native: to_hex(&user.native_hash),
-            sha2: to_hex(&user.sha2_hash),
+            native: hex(&user.native_hash),
+            sha2: hex(&user.sha2_hash),
         })
         .collect();
     toml::to_string(&UsersFile { user })
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {

@@ -5,6 +5,7 @@ use std::path::Path;
 use vt_proto::wire::TableSize;
 
 use super::admin_conn::{AdminConn, AdminError};
+use vt_sql::value::hex;
 
 /// The most tables returned. The console shows fewer, and the answer must fit in one message.
 const TABLES_MAX: usize = 10_000;
@@ -15,8 +16,12 @@ pub async fn find(
     password: &str,
     schemas: &[&str],
 ) -> Result<Vec<TableSize>, AdminError> {
-    let hex = |name: &&str| String::from_iter(name.bytes().map(|it| format!("{it:02x}")));
-    let schemas = Vec::from_iter(schemas.iter().map(|it| format!("X'{}'", hex(it)))).join(", ");
+    let schemas = Vec::from_iter(
+        schemas
+            .iter()
+            .map(|it| format!("X'{}'", hex(it.as_bytes()))),
+    )
+    .join(", ");
     // A partition is listed as table#p#partition.
     let query = format!(
         "SELECT SUBSTRING_INDEX(table_name, '#p#', 1), CAST(SUM(n_rows) AS UNSIGNED), \

@@ -24,6 +24,7 @@ use vt_sql::ddl::NameCase;
 
 use self::tables::{Vschemas, schemas_of};
 use super::{INTERNAL_SCHEMAS, quoted};
+use vt_sql::splice::quoted_name;
 
 /// Privilege names as `information_schema` spells them.
 type Privileges = BTreeSet<String>;
@@ -343,9 +344,9 @@ impl Account {
         for (schema, wanted) in &self.schemas {
             let missing = difference(wanted, held.schemas.get(schema).unwrap_or(&nothing));
             if !missing.is_empty() {
-                let place = schema.replace('`', "``");
+                let place = quoted_name(schema);
                 let words = missing.join(", ");
-                statements.push(format!("GRANT {words} ON `{place}`.* TO {to}"));
+                statements.push(format!("GRANT {words} ON {place}.* TO {to}"));
             }
         }
         let surplus = difference(&held.everywhere, &self.everywhere);
@@ -355,9 +356,9 @@ impl Account {
         for (schema, has) in &held.schemas {
             let surplus = difference(has, self.schemas.get(schema).unwrap_or(&nothing));
             if !surplus.is_empty() {
-                let place = schema.replace('`', "``");
+                let place = quoted_name(schema);
                 let words = surplus.join(", ");
-                statements.push(format!("REVOKE {words} ON `{place}`.* FROM {to}"));
+                statements.push(format!("REVOKE {words} ON {place}.* FROM {to}"));
             }
         }
         statements.extend(self.table_grants(&held.tables));
@@ -367,11 +368,7 @@ impl Account {
     fn table_grants(&self, held: &OfTables) -> Vec<String> {
         let to = self.quoted();
         let place = |(schema, table): &(String, String)| {
-            format!(
-                "`{}`.`{}`",
-                schema.replace('`', "``"),
-                table.replace('`', "``")
-            )
+            format!("{}.{}", quoted_name(schema), quoted_name(table))
         };
         let revoke = |words: &[&str], table: &(String, String)| {
             format!("REVOKE {} ON {} FROM {to}", words.join(", "), place(table))

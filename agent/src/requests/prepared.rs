@@ -43,10 +43,7 @@ impl PreparedTransactions {
     async fn finish(&self, request: &EndPrepared) -> Result<(), String> {
         let named = request.transaction.as_ref();
         let named = named.ok_or("the request names no transaction")?;
-        let hex = |bytes: &[u8]| {
-            let text = bytes.iter().map(|byte| format!("{byte:02x}"));
-            format!("X'{}'", text.collect::<String>())
-        };
+        let hex = |bytes: &[u8]| format!("X'{}'", vt_sql::value::hex(bytes));
         let xid = format!(
             "{},{},{}",
             hex(&named.global),

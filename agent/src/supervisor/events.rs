@@ -15,8 +15,9 @@ use crate::{
         admin_conn::{AdminConn, AdminError},
         users::accounts,
     },
-    replication::{identifier, quoted},
+    replication::quoted,
 };
+use vt_sql::splice::quoted_name;
 
 /// The polling interval. A change of an event's state this shortly before a failover may go unrecorded.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -206,7 +207,7 @@ impl EventKeeper {
             charset,
             collation,
         } = maker;
-        let event = format!("`{}`.`{}`", identifier(schema), identifier(name));
+        let event = format!("{}.{}", quoted_name(schema), quoted_name(name));
         let (user, secret) = (
             definer.strip_suffix("@%").unwrap_or_default(),
             self.credentials.app.expose(),

@@ -22,8 +22,9 @@ use crate::{
         APP_USER, INTERNAL_SCHEMA,
         admin_conn::{AdminConn, AdminError},
     },
-    replication::{identifier, quoted, semisync},
+    replication::{quoted, semisync},
 };
+use vt_sql::splice::quoted_name;
 
 #[cfg(test)]
 mod tests;
@@ -92,7 +93,7 @@ async fn carry_out(
             conn.execute_within(&row, ACKNOWLEDGED_LIMIT).await
         }
         Work::CreateSchema { name } => {
-            let statement = format!("CREATE DATABASE IF NOT EXISTS `{}`", identifier(name));
+            let statement = format!("CREATE DATABASE IF NOT EXISTS {}", quoted_name(name));
             conn.execute_within(&statement, ACKNOWLEDGED_LIMIT).await
         }
         Work::SchemaChange(task) => change_schema(&mut conn, (&socket, &app), task).await,
@@ -202,7 +203,7 @@ async fn run_statements(
     task: &SchemaTask,
 ) -> Result<(), AdminError> {
     for conn in [&mut *admin, &mut *user] {
-        conn.execute(&format!("USE `{}`", identifier(&task.schema)))
+        conn.execute(&format!("USE {}", quoted_name(&task.schema)))
             .await?;
         wait_for_locks(conn, LOCK_WAIT_S).await?;
     }

@@ -11,11 +11,10 @@ use tonic::{
     Response, Status,
     transport::{Channel, Endpoint as Dial},
 };
+use vt_proto::LEADER_KEY;
 use vt_proto::topology::Endpoint;
 use vt_tls::{dial::connect_live, live::Live};
 
-/// The gRPC metadata key in which a non-leader gives the leader's address.
-pub const LEADER_KEY: &str = "vitrail-leader";
 /// A member that does not accept a connection within this time is retried later.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// An answer to the opening of a stream.

@@ -10,11 +10,7 @@ use vt_coordinator_core::log::refusal::Refusal;
 use vt_proto::convert::{ConvertError, parse};
 
 use crate::node::{ReadError, WriteError};
-
-/// The metadata key for the leader's address.
-pub const LEADER_KEY: &str = "vitrail-leader";
-/// The metadata key that is `true` if the request may be retried with the same request id.
-pub const RETRYABLE_KEY: &str = "vitrail-retryable";
+use vt_proto::{LEADER_KEY, RETRYABLE_KEY};
 
 /// The error of a member that is not the leader. Callers go to the leader's address if there is one, or else retry.
 pub fn not_leader(leader: Option<String>) -> Status {

@@ -21,11 +21,8 @@ use vt_tls::{
 };
 
 use crate::failure::{Failure, Kind};
+use vt_proto::{LEADER_KEY, RETRYABLE_KEY};
 
-/// The metadata key in which a follower names the leader.
-const LEADER_KEY: &str = "vitrail-leader";
-/// The metadata key that says whether the same request may be sent again.
-const RETRYABLE_KEY: &str = "vitrail-retryable";
 /// The timeout for connecting to one member. It is short, because other members may be alive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of one attempt. It exceeds the leader's own limit for a proposal, so that its answer arrives.

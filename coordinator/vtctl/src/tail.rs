@@ -25,6 +25,7 @@ use serde_json::{Value as Json, json};
 use vt_proto::gtid::GtidSource;
 
 use crate::views::tail::{Change, Row, Transaction, Update};
+use vt_sql::value::hex;
 
 /// The size limit for an event or a decompressed transaction. Larger ones must be read with mysqlbinlog on the host.
 pub const EVENT_BYTES_MAX: usize = 64 << 20;
@@ -265,10 +266,6 @@ fn name(gtid: &GtidEvent) -> io::Result<String> {
     let tag = gtid.tag().map(|tag| tag.to_string()).unwrap_or_default();
     let source = GtidSource::from_bytes(gtid.sid(), &tag).map_err(io::Error::other)?;
     Ok(format!("{source}:{}", gtid.gno()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn utc(microseconds: i64) -> Option<String> {

@@ -10,9 +10,10 @@ use crate::{
     definition,
     error::{BackupError, Result},
     rows::{RowCopy, STEP_TIME_MAX},
-    server::{Queries as _, identifier},
+    server::Queries as _,
     tables::{Column, Digest, NEUTRAL_SESSION, Table},
 };
+use vt_sql::splice::quoted_name;
 
 /// MySQL's error codes for a duplicate key and a violated CHECK constraint.
 const CONSTRAINT_ERRORS: [u16; 2] = [1062, 3819];
@@ -116,7 +117,7 @@ impl TableCopy<'_> {
 /// SHOW CREATE TABLE has a line for each column, index and check, and puts a functional key part in parentheses.
 fn depends_on_zone(definition: &str, columns: &[Column]) -> bool {
     let timestamps = columns.iter().filter(|it| it.kind == "timestamp");
-    let mut words = Vec::from_iter(timestamps.map(|it| identifier(&it.name.to_lowercase())));
+    let mut words = Vec::from_iter(timestamps.map(|it| quoted_name(&it.name.to_lowercase())));
     words.extend(["from_unixtime(", "unix_timestamp("].map(str::to_owned));
     definition.to_lowercase().lines().any(|line| {
         [" generated always ", " check (", " ((", ",("]

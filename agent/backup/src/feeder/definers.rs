@@ -10,8 +10,9 @@ use vt_client::{Connection, QUERY_TIME_MAX};
 
 use crate::{
     error::Result,
-    server::{Queries as _, SCAN_TIME_MAX, constant, identifier, random_password},
+    server::{Queries as _, SCAN_TIME_MAX, constant, random_password},
 };
+use vt_sql::splice::quoted_name;
 
 /// The privileges that definers get during the replay, each with its column in `mysql.user`.
 const PRIVILEGES: [(&str, &str); 3] = [
@@ -116,7 +117,7 @@ impl Definers {
 }
 
 fn account(user: &str, host: &str) -> String {
-    format!("{}@{}", identifier(user), identifier(host))
+    format!("{}@{}", quoted_name(user), quoted_name(host))
 }
 
 async fn create(server: &mut Connection, (user, host): &Name) -> Result<()> {

@@ -79,4 +79,40 @@ mod tests {
             assert_eq!(like.matches(text.as_bytes()), matches, "{pattern} {text}");
         }
     }
+
+    #[test]
+    fn backtracking_finds_every_match_and_is_not_exponential() {
+        let cases = [
+            ("shop", "shop", true),
+            ("shop", "s%", true),
+            ("shop", "s_op", true),
+            ("shop", "%x%", false),
+            ("a_b", "a\\_b", true),
+            ("axb", "a\\_b", false),
+            ("", "%", true),
+            ("", "_", false),
+            ("shop", "", false),
+            ("shop", "%%", true),
+            ("shop", "%o%", true),
+            ("shop", "sh%x", false),
+            ("ababac", "%abac", true),
+            ("ababac", "a%a_a%c", true),
+            ("a%b", "a\\%b", true),
+            ("a\\", "a\\", true),
+            // Many `%` must not cause exponential backtracking.
+            (
+                "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa",
+                "%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%b",
+                false,
+            ),
+        ];
+        for (text, pattern, expected) in cases {
+            assert_eq!(
+                Like::new(pattern).matches(text.as_bytes()),
+                expected,
+                "{text} {pattern}"
+            );
+        }
+        assert!(Like::new(vec![b'%'; 1 << 20]).matches(b"shop"));
+    }
 }

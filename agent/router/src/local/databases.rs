@@ -9,6 +9,7 @@ use crate::backend::{Worker, settle};
 use crate::error::RouterError;
 use crate::rights;
 use crate::state::{Database, State, parse_database};
+use vt_planner::vitess::Like;
 
 /// Makes `name` the session's database, or fails if there is no such database.
 pub fn select_database(worker: &Worker, state: &mut State, name: &[u8]) -> Result<(), RouterError> {
@@ -66,7 +67,7 @@ pub fn show_keyspaces(
         .filter(|name| {
             pattern
                 .as_deref()
-                .is_none_or(|pattern| is_like(name.as_bytes(), pattern))
+                .is_none_or(|pattern| Like::new(pattern.clone()).matches(name.as_bytes()))
         })
         .map(|name| vec![Some(name.as_bytes().to_vec())])
         .collect();
@@ -108,35 +109,6 @@ fn like_pattern(text: &[u8]) -> Option<Option<Vec<u8>>> {
         .then(|| Some(pattern.to_ascii_lowercase()))
 }
 
-/// LIKE with `%`, `_` and the backslash, for names of lower-case ASCII letters.
-fn is_like(text: &[u8], pattern: &[u8]) -> bool {
-    let (mut rest, mut wanted) = (text, pattern);
-    // Where to backtrack to: the text and pattern at the last `%`. Each retry skips a byte. Earlier `%` need no retry.
-    let mut retry: Option<(&[u8], &[u8])> = None;
-    loop {
-        let after = match (rest, wanted) {
-            ([], []) => return true,
-            (_, [b'%', behind @ ..]) => {
-                retry = Some((rest, behind));
-                retry
-            }
-            ([_, tail @ ..], [b'_', behind @ ..]) => Some((tail, behind)),
-            ([first, tail @ ..], [b'\\', byte, behind @ ..] | [byte, behind @ ..]) => {
-                (first == byte).then_some((tail, behind))
-            }
-            _ => None,
-        };
-        (rest, wanted) = match (after, retry) {
-            (Some(after), _) => after,
-            (None, Some(([_, tail @ ..], behind))) => {
-                retry = Some((tail, behind));
-                (tail, behind)
-            }
-            (None, _) => return false,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -156,41 +128,5 @@ mod tests {
             let expected = expected.map(|pattern| pattern.map(|text| text.as_bytes().to_vec()));
             assert_eq!(like_pattern(text.as_bytes()), expected, "{text}");
         }
-    }
-
-    #[test]
-    fn is_like_matches_wildcards_and_escapes() {
-        let cases = [
-            ("shop", "shop", true),
-            ("shop", "s%", true),
-            ("shop", "s_op", true),
-            ("shop", "%x%", false),
-            ("a_b", "a\\_b", true),
-            ("axb", "a\\_b", false),
-            ("", "%", true),
-            ("", "_", false),
-            ("shop", "", false),
-            ("shop", "%%", true),
-            ("shop", "%o%", true),
-            ("shop", "sh%x", false),
-            ("ababac", "%abac", true),
-            ("ababac", "a%a_a%c", true),
-            ("a%b", "a\\%b", true),
-            ("a\\", "a\\", true),
-            // Many `%` must not cause exponential backtracking.
-            (
-                "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa",
-                "%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%a%b",
-                false,
-            ),
-        ];
-        for (text, pattern, expected) in cases {
-            assert_eq!(
-                is_like(text.as_bytes(), pattern.as_bytes()),
-                expected,
-                "{text} {pattern}"
-            );
-        }
-        assert!(is_like(b"shop", &[b'%'; 1 << 20]));
     }
 }

@@ -2,6 +2,7 @@
 
 use vt_planner::vitess;
 use vt_proto::keyrange::KeyRange;
+use vt_sql::value::hex;
 
 /// Which tablets a session wants to talk to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +75,6 @@ pub fn parse_database(text: &[u8]) -> Option<Database> {
     if name.contains([':', '/', '[']) {
         let target = vitess::Target::parse(name)?;
         let (from, to) = target.place.bounds()?;
-        let hex = |id: &[u8]| id.iter().map(|it| format!("{it:02x}")).collect::<String>();
         let range = format!("{}-{}", hex(&from), hex(&to));
         return Some(Database::Shard {
             keyspace: target.keyspace,

@@ -4,10 +4,7 @@ use std::fmt;
 
 use vt_planner::sharding::{Column, ColumnKind};
 use vt_sql::ddl::NameCase;
-
-pub fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
+pub use vt_sql::splice::quoted_name as quoted;
 
 /// Formats a string literal so that a query on `information_schema` can use its indexes.
 pub fn literal(text: &str) -> String {

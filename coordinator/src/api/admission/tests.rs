@@ -49,7 +49,7 @@ fn a_flooding_connection_fills_only_its_own_queue() {
         RUNNING_PER_CONNECTION_MAX + WAITING_PER_CONNECTION_MAX
     );
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-    let retryable = refused.metadata().get(error::RETRYABLE_KEY);
+    let retryable = refused.metadata().get(vt_proto::RETRYABLE_KEY);
     assert_eq!(retryable.and_then(|it| it.to_str().ok()), Some("true"));
     let running = turns
         .iter_mut()
@@ -174,7 +174,7 @@ async fn a_flood_of_one_connection_is_refused_and_others_get_through() {
     for _ in 0..10 {
         let refused = flood.join_next().await.unwrap().unwrap();
         assert_eq!(refused.headers()["grpc-status"], "8", "RESOURCE_EXHAUSTED");
-        assert_eq!(refused.headers()[error::RETRYABLE_KEY], "true");
+        assert_eq!(refused.headers()[vt_proto::RETRYABLE_KEY], "true");
     }
     assert_eq!(began.load(Ordering::SeqCst), RUNNING_PER_CONNECTION_MAX);
     // Calls of another client, a router and an agent are not queued, even from the same address.

@@ -2,16 +2,12 @@
 
 use std::collections::BTreeSet;
 
+pub use vt_sql::splice::quoted_name as quoted;
 use vt_sql::{LexOptions, Lexer, Token};
 
 /// The statement's tokens, without white space and comments.
 pub fn code<'a>(sql: &'a [u8], options: &LexOptions) -> impl Iterator<Item = Token> + use<'a> {
     Lexer::new(sql, options).filter(|token| !token.kind.is_trivia())
-}
-
-/// Quotes an identifier with backticks.
-pub fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// Every word and quoted name of a statement.

@@ -20,6 +20,7 @@ use crate::{
     password::hash,
     pki::{self, LEAF_DAYS, Pki, Request, authority::Authority},
 };
+use vt_sql::value::hex;
 
 /// 26 characters from an alphabet of 36 give 134 bits of entropy.
 const PASSWORD_LENGTH: usize = 26;
@@ -276,10 +277,6 @@ fn table<const N: usize>(entries: [(&str, Value); N]) -> Table {
 
 fn path_value(path: &Path) -> Value {
     path.to_string_lossy().into_owned().into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The MySQL prefix in the first agent's configuration, which may have been edited since the cluster was created.

@@ -66,7 +66,7 @@ fn queries(snapshot: &RoutingSnapshot, keyspace: &str, sequence: &[u8]) -> Vec<Q
 
 /// The query for a column's largest value. It returns no row for a view, whose definer could show any number.
 fn largest_in(schema: &str, table: &str, column: &str) -> Vec<u8> {
-    let hex = |text: &str| -> String { text.bytes().map(|it| format!("{it:02x}")).collect() };
+    let hex = |text: &str| vt_sql::value::hex(text.as_bytes());
     let rest = format!(
         " AS t) FROM information_schema.tables WHERE table_schema = _utf8mb4 x'{}' AND table_name = _utf8mb4 x'{}' \
          AND table_type = 'BASE TABLE' LIMIT 1",

@@ -121,8 +121,7 @@ fn json(kind: ColumnType, value: Value) -> serde_json::Value {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
-    format!("0x{digits}")
+    format!("0x{}", vt_sql::value::hex(bytes).to_uppercase())
 }
 
 impl StatementResult {
