@@ -425,20 +425,24 @@ fn server_version(text: String) -> Result<String, String> {
         .split(['.', '-'])
         .map_while(|part| part.parse::<u16>().ok());
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
-    match is_plain && numbers.count() >= 3 {
-        true => Ok(text),
-        false => Err(format!(
+    if is_plain && numbers.count() >= 3 {
+        Ok(text)
+    } else {
+        Err(format!(
             "'{text}' must start with a version such as 8.4.0, and be ASCII without spaces"
-        )),
+        ))
     }
 }
 
 fn resolve_tracing(mut section: Section, errors: &mut Vec<String>) -> Option<TracingConfig> {
-    let collector = section.required("collector", |text| match text.contains('/') {
-        true => Err(format!(
-            "'{text}' is not host:port (leave out http:// and the path)"
-        )),
-        false => endpoint(&text),
+    let collector = section.required("collector", |text| {
+        if text.contains('/') {
+            Err(format!(
+                "'{text}' is not host:port (leave out http:// and the path)"
+            ))
+        } else {
+            endpoint(&text)
+        }
     });
     let one_of = section.positive("one_of");
     let tell_server = section.flag("tell_server");

@@ -104,9 +104,10 @@ fn newest(pages: &Pages) -> Option<Report> {
 
 async fn status_page(State(pages): State<Arc<Pages>>) -> Html<String> {
     let mut rows = Vec::new();
-    let coordinator = match *pages.coordinator.borrow() {
-        true => "connected",
-        false => "not reachable; the agent continues with its last known state",
+    let coordinator = if *pages.coordinator.borrow() {
+        "connected"
+    } else {
+        "not reachable; the agent continues with its last known state"
     };
     rows.push(("coordinator", coordinator.to_owned()));
     if let Some(report) = newest(&pages) {

@@ -19,9 +19,10 @@ pub fn start(config: &LogConfig) -> anyhow::Result<()> {
     let filter: EnvFilter = config.filter.parse().context("invalid log filter")?;
     // `mysql_async` logs every error that it returns, even for a just-killed mysqld. Callers log them instead.
     let quiet = QUIET.parse().context("invalid log filter")?;
-    let filter = match config.filter.contains("mysql_async") {
-        true => filter,
-        false => filter.add_directive(quiet),
+    let filter = if config.filter.contains("mysql_async") {
+        filter
+    } else {
+        filter.add_directive(quiet)
     };
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -59,9 +60,10 @@ fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     }
     let mut line = Vec::with_capacity(event.len());
     for byte in text {
-        match is_unsafe(byte) {
-            true => line.extend(byte.escape_ascii()),
-            false => line.push(*byte),
+        if is_unsafe(byte) {
+            line.extend(byte.escape_ascii())
+        } else {
+            line.push(*byte)
         }
     }
     line.push(b'\n');

@@ -84,9 +84,10 @@ pub trait RequestHandler: Send + Sync {
 fn learn(known: &watch::Sender<String>, theirs: &str) -> Kinship {
     let mut relation = Kinship::Same;
     known.send_if_modified(|ours| {
-        relation = match ours.is_empty() {
-            true => Kinship::Newer,
-            false => kinship(theirs, ours),
+        relation = if ours.is_empty() {
+            Kinship::Newer
+        } else {
+            kinship(theirs, ours)
         };
         let is_newer = relation == Kinship::Newer;
         if is_newer {

@@ -345,9 +345,10 @@ async fn open_doors(
         Some(files) => {
             let live = Live::start(files.clone(), Role::Coordinator, metrics.tls.clone());
             let live = live.await.context("[tls]")?;
-            let http_mode = match config.http_listen.ip().is_loopback() {
-                true => Mode::Plaintext,
-                false => Mode::ServerOnly(live.clone()),
+            let http_mode = if config.http_listen.ip().is_loopback() {
+                Mode::Plaintext
+            } else {
+                Mode::ServerOnly(live.clone())
             };
             (Mode::Mutual(live.clone()), http_mode, Some(live))
         }

@@ -137,9 +137,10 @@ impl Console {
                 drop(on_behalf(peer, "vitrail.v1.OnCall/GetActivity", "console", call).await);
             }
         }
-        match visitor.sees_all() {
-            true => view,
-            false => viewers::message("ActivityView", &view),
+        if visitor.sees_all() {
+            view
+        } else {
+            viewers::message("ActivityView", &view)
         }
     }
 

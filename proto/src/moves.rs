@@ -33,9 +33,10 @@ pub struct Move {
 impl Move {
     /// The replica set that serves the shards, and the other one.
     pub fn sides(&self, switched: bool) -> (&ReplicaSetName, &ReplicaSetName) {
-        match switched {
-            true => (&self.to, &self.from),
-            false => (&self.from, &self.to),
+        if switched {
+            (&self.to, &self.from)
+        } else {
+            (&self.from, &self.to)
         }
     }
 

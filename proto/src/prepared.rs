@@ -9,9 +9,10 @@ use crate::wire::PreparedTransaction;
 pub fn part(bytes: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'\'' | b',' | b'"');
     let is_text = bytes.iter().all(is_plain) && !bytes.starts_with(b"0x");
-    match is_text {
-        true => bytes.iter().map(|byte| char::from(*byte)).collect(),
-        false => format!("0x{}", crate::hex(bytes)),
+    if is_text {
+        bytes.iter().map(|byte| char::from(*byte)).collect()
+    } else {
+        format!("0x{}", crate::hex(bytes))
     }
 }
 

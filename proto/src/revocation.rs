@@ -25,9 +25,10 @@ impl FromStr for RevokedId {
 
     /// The error does not quote the text, which may be a link given by mistake.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit()) {
-            true => Ok(Self(text.to_ascii_lowercase())),
-            false => Err("an ID has 32 hex digits"),
+        if text.len() == ID_DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit()) {
+            Ok(Self(text.to_ascii_lowercase()))
+        } else {
+            Err("an ID has 32 hex digits")
         }
     }
 }
@@ -52,9 +53,10 @@ impl Revocation {
 /// Prints, for example, `certificate 0123... of operator ann`.
 impl fmt::Display for Revocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self.is_link() {
-            true => "console link",
-            false => "certificate",
+        let what = if self.is_link() {
+            "console link"
+        } else {
+            "certificate"
         };
         match self.holder.as_str() {
             "" => write!(f, "{what} {}", self.id),

@@ -93,14 +93,15 @@ const ACCOUNT_LENGTH_MAX: usize = 32;
 pub fn replication_user(alias: &TabletAlias, mysql: &Endpoint) -> String {
     let place = crc32fast::hash(format!("{}:{}", mysql.host, mysql.port).as_bytes());
     let name = format!("{REPLICATION_USERS}{alias}_{place:08x}");
-    match name.len() <= ACCOUNT_LENGTH_MAX {
-        true => name,
+    if name.len() <= ACCOUNT_LENGTH_MAX {
+        name
+    } else {
         // The short form is still unique: two tablets with the same uid have different server ids.
-        false => format!(
+        format!(
             "{REPLICATION_USERS}{}{:08x}{place:08x}",
             alias.uid(),
             alias.server_id()
-        ),
+        )
     }
 }
 
@@ -164,9 +165,10 @@ impl Reason {
 
 impl From<String> for Reason {
     fn from(stored: String) -> Self {
-        match stored == Self::RESTORED {
-            true => Self::Restored,
-            false => Self::Told(stored),
+        if stored == Self::RESTORED {
+            Self::Restored
+        } else {
+            Self::Told(stored)
         }
     }
 }

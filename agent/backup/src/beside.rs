@@ -88,13 +88,14 @@ fn check_open(schema: &str, tables: &[Table]) -> Result<()> {
             .iter()
             .filter(|it| it.schema.eq_ignore_ascii_case(schema))
     };
-    match own().any(|it| it.name.starts_with(PARKED_PREFIX))
+    if own().any(|it| it.name.starts_with(PARKED_PREFIX))
         && own().all(|it| it.name.starts_with("_vitrail_"))
     {
-        true => Err(BackupError::Copy(format!(
+        Err(BackupError::Copy(format!(
             "a move had closed all tables of {schema} at that point in time: choose a time just before its switch began"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -225,13 +226,14 @@ async fn copy_all(
         .await?;
     }
     // The tables stay, because this may be the only way to get their rows back.
-    match recomputed.is_empty() {
-        true => Ok(rows),
-        false => Err(BackupError::Copy(format!(
+    if recomputed.is_empty() {
+        Ok(rows)
+    } else {
+        Err(BackupError::Copy(format!(
             "all tables were restored, but some have generated columns or indexes that depend on the time zone. Those had to be \
              computed in UTC and may differ from the original; all other columns are exact. Copy the rows back with INSERT ... SELECT \
              in the application's time zone, or use `vtctl restore replica-set`. The tables: {}",
             recomputed.join(", ")
-        ))),
+        )))
     }
 }

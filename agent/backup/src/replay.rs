@@ -36,11 +36,10 @@ pub async fn replay<F: Future<Output = std::io::Result<()>>>(
                 .map_err(vt_client::ConnectionError::from)?;
         }
     }
-    match player.sent.contains(wanted) {
-        true => Ok(()),
-        false => {
-            Err(Malformed("archive segments lack transactions that their headers list").into())
-        }
+    if player.sent.contains(wanted) {
+        Ok(())
+    } else {
+        Err(Malformed("archive segments lack transactions that their headers list").into())
     }
 }
 

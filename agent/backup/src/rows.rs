@@ -167,9 +167,10 @@ impl Writer<'_> {
             return Err(self.too_long(longest.map_or("", |it| &it.1.name), row.len()));
         }
         self.insert.push_str(&row);
-        match is_long || self.insert.len() >= length_max {
-            true => self.flush().await,
-            false => Ok(()),
+        if is_long || self.insert.len() >= length_max {
+            self.flush().await
+        } else {
+            Ok(())
         }
     }
 

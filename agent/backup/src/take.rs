@@ -234,9 +234,10 @@ async fn copy(
         since: Instant::now(),
     };
     let receiving = async {
-        let bounds = match local {
-            true => local::copy(&order.server, folder, &mut outlet).await?,
-            false => donor::receive(&order.server, &mut outlet).await?,
+        let bounds = if local {
+            local::copy(&order.server, folder, &mut outlet).await?
+        } else {
+            donor::receive(&order.server, &mut outlet).await?
         };
         progress.begin("storing", 0);
         outlet.send(Piece::End).await;

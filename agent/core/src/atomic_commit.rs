@@ -73,9 +73,12 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
     writers.dedup_by_key(|it| &participants[*it].replica_set);
     writers.pop();
     let mut rounds = Vec::from_iter(writers.iter().map(|it| vec![(*it, Action::LockGate)]));
-    let end = |it: usize| match participants[it].has_written {
-        true => (it, Action::EndWithReceipt),
-        false => (it, Action::End),
+    let end = |it: usize| {
+        if participants[it].has_written {
+            (it, Action::EndWithReceipt)
+        } else {
+            (it, Action::End)
+        }
     };
     rounds.extend([
         all.clone()

@@ -263,9 +263,10 @@ fn running<'a>(view: &View<'a>) -> Result<&'a Server, NextStep> {
         Process::Down { .. } => Err(start(view)),
         Process::Up => view.observed.server.as_ref().ok_or_else(|| {
             let hangs = view.observed.unresponsive_ms >= Some(HUNG_MS);
-            match hangs && !view.observed.has_bad_disk() {
-                true => view.attempt(Action::KillMysqld),
-                false => answering(view),
+            if hangs && !view.observed.has_bad_disk() {
+                view.attempt(Action::KillMysqld)
+            } else {
+                answering(view)
             }
         }),
     }

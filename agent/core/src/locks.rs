@@ -117,9 +117,10 @@ impl LockWatch {
         }
         let mut kills = BTreeMap::new();
         for wait in waits.filter(|wait| wait.session.is_applier) {
-            let limit_ms = match wait.object == ROW {
-                true => limit_ms.min(ROW_WAIT_MS_MAX),
-                false => limit_ms,
+            let limit_ms = if wait.object == ROW {
+                limit_ms.min(ROW_WAIT_MS_MAX)
+            } else {
+                limit_ms
             };
             if self.waited_ms(wait, now_ms) < limit_ms {
                 continue;

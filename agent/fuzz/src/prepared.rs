@@ -116,9 +116,10 @@ impl Values {
         let (mut types, mut values) = (Vec::new(), Vec::new());
         for index in 0..count {
             let is_null = choices.byte().is_multiple_of(4);
-            let (kind, length) = match choices.flag() {
-                true => choices.of(&FIXED),
-                false => (choices.of(&BEHIND_LENGTH), None),
+            let (kind, length) = if choices.flag() {
+                choices.of(&FIXED)
+            } else {
+                (choices.of(&BEHIND_LENGTH), None)
             };
             types.extend_from_slice(&[kind, choices.of(&FLAGS)]);
             put_lenenc_bytes(&mut types, choices.text());

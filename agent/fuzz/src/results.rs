@@ -56,9 +56,10 @@ fn build(choices: &mut Choices<'_>) -> TextResult {
 fn follow(results: &[TextResult], capabilities: Capabilities) {
     let (mut wire, mut sequence) = (Vec::new(), 1);
     for (index, result) in results.iter().enumerate() {
-        let status = match index + 1 < results.len() {
-            true => ServerStatus::MORE_RESULTS,
-            false => ServerStatus::AUTOCOMMIT,
+        let status = if index + 1 < results.len() {
+            ServerStatus::MORE_RESULTS
+        } else {
+            ServerStatus::AUTOCOMMIT
         };
         let start = wire.len();
         sequence = result.put(&mut wire, sequence, status, capabilities);

@@ -35,9 +35,10 @@ fn ok(payload: &[u8], capabilities: Capabilities, kinds: u8) {
     let tracks = capabilities.contains(Capabilities::SESSION_TRACK);
     assert!(tracks || ok.session_state.is_empty());
     let mut expected = ok;
-    expected.status = match ok.session_state.is_empty() {
-        true => ok.status.without(ServerStatus::SESSION_STATE_CHANGED),
-        false => ok.status.with(ServerStatus::SESSION_STATE_CHANGED),
+    expected.status = if ok.session_state.is_empty() {
+        ok.status.without(ServerStatus::SESSION_STATE_CHANGED)
+    } else {
+        ok.status.with(ServerStatus::SESSION_STATE_CHANGED)
     };
     for first in [OK_BYTE, EOF_BYTE] {
         let mut again = Vec::new();

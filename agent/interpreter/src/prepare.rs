@@ -59,12 +59,13 @@ async fn fetch<S: Servers>(
         .fetch(fetches, |index, row| {
             shipments[index].add(row)?;
             let bytes: usize = shipments.iter().map(|it| it.bytes()).sum();
-            match bytes > bytes_max {
-                true => Err(Refusal::TooManyRows {
+            if bytes > bytes_max {
+                Err(Refusal::TooManyRows {
                     table: fetches[index].table.clone(),
                     mib: bytes_max >> 20,
-                }),
-                false => Ok(()),
+                })
+            } else {
+                Ok(())
             }
         })
         .await?;

@@ -292,9 +292,10 @@ async fn literals<S: Servers>(
     query: &Query,
     bytes_max: usize,
 ) -> Result<Literals, S::Error> {
-    let route = match query.parts.is_empty() {
-        true => servers.prepare_inner(&query.sql).await?.route,
-        false => Route::Appended(query.parts.clone()),
+    let route = if query.parts.is_empty() {
+        servers.prepare_inner(&query.sql).await?.route
+    } else {
+        Route::Appended(query.parts.clone())
     };
     let parts = match route {
         Route::Anywhere => vec![None],

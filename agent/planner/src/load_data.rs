@@ -160,11 +160,10 @@ impl Parser<'_> {
                 break;
             }
         }
-        match format.field_end.is_empty() || format.line_end.is_empty() {
-            true => refuse(
-                "with an empty TERMINATED BY; put a separator between fields and between lines",
-            ),
-            false => Ok(format),
+        if format.field_end.is_empty() || format.line_end.is_empty() {
+            refuse("with an empty TERMINATED BY; put a separator between fields and between lines")
+        } else {
+            Ok(format)
         }
     }
 
@@ -238,9 +237,10 @@ impl LoadData {
         parser.accept("IGNORE");
         parser.need("INTO TABLE")?;
         let first = parser.name()?;
-        let (keyspace, table) = match parser.accept(".") {
-            true => (Some(first), parser.name()?),
-            false => (None, first),
+        let (keyspace, table) = if parser.accept(".") {
+            (Some(first), parser.name()?)
+        } else {
+            (None, first)
         };
         if parser.accept("PARTITION") {
             return refuse("with PARTITION; remove that clause");

@@ -90,9 +90,10 @@ pub fn rewrite<'a>(
         Kind::Set(_) | Kind::Do => show::with_name(sql, options, place, &statement),
         _ => return Ok(Cow::Borrowed(sql)),
     };
-    Ok(match text == sql {
-        true => Cow::Borrowed(sql),
-        false => Cow::Owned(text),
+    Ok(if text == sql {
+        Cow::Borrowed(sql)
+    } else {
+        Cow::Owned(text)
     })
 }
 
@@ -154,10 +155,9 @@ fn qualifiers(sql: &[u8], place: &AnsweringShard<'_>, statement: &Statement) -> 
 
 /// A string literal that means the same in every `sql_mode`.
 fn literal(text: &str) -> String {
-    match text.contains('\\') {
-        true => {
-            format!("_utf8mb4 x'{}'", hex(text.as_bytes()))
-        }
-        false => format!("'{}'", text.replace('\'', "''")),
+    if text.contains('\\') {
+        format!("_utf8mb4 x'{}'", hex(text.as_bytes()))
+    } else {
+        format!("'{}'", text.replace('\'', "''"))
     }
 }

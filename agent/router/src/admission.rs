@@ -40,9 +40,10 @@ impl<'a> Admission<'a> {
             check_unparked(sql, &self.state.common.lex)?;
         }
         self.check_shard(&analysis.first.kind)?;
-        match analysis.traits.intersects(Traits::OF_XA) {
-            true => self.check_xa(analysis, sql),
-            false => Ok(()),
+        if analysis.traits.intersects(Traits::OF_XA) {
+            self.check_xa(analysis, sql)
+        } else {
+            Ok(())
         }
     }
 
@@ -56,9 +57,10 @@ impl<'a> Admission<'a> {
         if analysis.uploads && !self.state.is_administrator() && statements(sql, lex).any(ends) {
             return Err(CommitError::XaBesideUpload.into());
         }
-        match matches!(self.state.role(), Role::Replica | Role::Rdonly) {
-            true => Err(RouterError::XaOnReplica),
-            false => Ok(()),
+        if matches!(self.state.role(), Role::Replica | Role::Rdonly) {
+            Err(RouterError::XaOnReplica)
+        } else {
+            Ok(())
         }
     }
 
@@ -99,9 +101,10 @@ impl<'a> Admission<'a> {
                 error => error,
             }
         })?;
-        match self.leaves_schema(needs, named) {
-            true => rights::check_information(user, text),
-            false => Ok(()),
+        if self.leaves_schema(needs, named) {
+            rights::check_information(user, text)
+        } else {
+            Ok(())
         }
     }
 
@@ -168,12 +171,13 @@ impl<'a> Admission<'a> {
     pub fn check_shard(&self, kind: &Kind) -> Result<(), RouterError> {
         let is_there = matches!(&self.state.common.database, Some(Database::Shard { range, .. }) if !range.is_full());
         let inserts = matches!(kind, Kind::Insert | Kind::Replace | Kind::LoadData { .. });
-        match is_there && inserts && self.state.common.variables.targeted_writes != Some(1) {
-            true => Err(RouterError::construct(
+        if is_there && inserts && self.state.common.variables.targeted_writes != Some(1) {
+            Err(RouterError::construct(
                 "INSERT into one shard by its name, where the keyspace might not find the row; \
                  select the keyspace without the shard, or SET vitrail_targeted_writes = 1",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

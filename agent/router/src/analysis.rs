@@ -194,9 +194,10 @@ pub fn plan_of(statement: &Statement) -> Result<Plan, RouterError> {
 }
 
 fn check_alone(plan: Plan) -> Result<(), RouterError> {
-    match is_local(plan) {
-        true => Err(RouterError::NotAmongSeveral),
-        false => Ok(()),
+    if is_local(plan) {
+        Err(RouterError::NotAmongSeveral)
+    } else {
+        Ok(())
     }
 }
 
@@ -210,9 +211,10 @@ fn check_reading(
         return Ok(());
     };
     let keeps = |it: &Assignment| keeps_reading(it, sql, options);
-    match statement.rest.is_none() || assignments.iter().all(keeps) {
-        true => Ok(()),
-        false => Err(RouterError::ReadingChanges),
+    if statement.rest.is_none() || assignments.iter().all(keeps) {
+        Ok(())
+    } else {
+        Err(RouterError::ReadingChanges)
     }
 }
 

@@ -259,10 +259,11 @@ impl CatalogCache {
             revision,
             ddl_count: self.ddl_count.load(Ordering::Acquire),
             unusable_functions: Rc::default(),
-            vschema: match is_sharded(route) {
+            vschema: if is_sharded(route) {
                 // A missing or unusable vschema is treated as one without tables.
-                true => Some(Rc::new(compiled.unwrap_or_default())),
-                false => None,
+                Some(Rc::new(compiled.unwrap_or_default()))
+            } else {
+                None
             },
             shards: shards.collect(),
             owners: Rc::new(move |from, to| {

@@ -57,12 +57,13 @@ impl Inspector<'_> {
             .filter(|_| changes.verb != Verb::Other)
         {
             let is_listed = vschema.table(name).is_some();
-            let facts = match is_listed {
-                true => self.facts(name).await?,
-                false => TableFacts {
+            let facts = if is_listed {
+                self.facts(name).await?
+            } else {
+                TableFacts {
                     name: name.clone(),
                     ..TableFacts::default()
-                },
+                }
             };
             if self.has_several_shards() {
                 check_statement(changes, vschema, &facts).map_err(refusal)?;
@@ -84,15 +85,16 @@ impl Inspector<'_> {
             return Ok(());
         };
         let column = String::from_utf8_lossy(&quoted(column.as_bytes())).into_owned();
-        match self
+        if self
             .has_row(facts, &format!("{column} IS NULL OR {column} = 0"))
             .await?
         {
-            true => Err(refusal(format!(
+            Err(refusal(format!(
                 "{} has rows with NULL or 0 in {column}, which each shard would number separately; give them ids first",
                 facts.name()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 
@@ -188,11 +190,12 @@ impl Inspector<'_> {
             || changes.verb == Verb::RemoveRows && all.iter().any(leaves_lookup_rows)
             || !renaming.after.is_empty()
             || !renaming.emptied.is_empty();
-        match needs_router {
-            true => Err(refusal(format!(
+        if needs_router {
+            Err(refusal(format!(
                 "`{sql:.80}` affects a table with lookup vindexes, which only a router maintains; send it with `vtctl sql`"
-            ))),
-            false => Ok(renaming.before),
+            )))
+        } else {
+            Ok(renaming.before)
         }
     }
 }
@@ -316,9 +319,10 @@ async fn verdict(
         },
         &check.keyspace,
     )?;
-    let vschema = match check.is_audit || !check.statements.is_empty() {
-        true => inspector.with_name_case(&vschema).await?,
-        false => vschema,
+    let vschema = if check.is_audit || !check.statements.is_empty() {
+        inspector.with_name_case(&vschema).await?
+    } else {
+        vschema
     };
     if check.is_audit {
         verdict.problems = inspector.audit(&vschema).await?;

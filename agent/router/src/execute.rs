@@ -239,9 +239,10 @@ impl Executor<'_> {
         if analysis.first.kind == Kind::Update {
             // A row that moves to another shard is deleted and inserted, so no server has counted it as matched.
             let (matched, changed) = changes.updated.unwrap_or_default();
-            let in_place = match self.state.has_capability(Capabilities::FOUND_ROWS) {
-                true => matched,
-                false => changed,
+            let in_place = if self.state.has_capability(Capabilities::FOUND_ROWS) {
+                matched
+            } else {
+                changed
             };
             let moved = changes.affected_rows.saturating_sub(in_place);
             changes.updated = Some((matched + moved, changed + moved));
@@ -324,9 +325,12 @@ impl Executor<'_> {
             return Ok(reply);
         }
         // Without a LIMIT, each server applies `sql_select_limit` only to its own rows, so limit the total here.
-        let rows_max = |parts: &[Part]| match parts.len() > 1 && catalog.chosen.is_none() {
-            true => sender.executor.state.select_limit(),
-            false => u64::MAX,
+        let rows_max = |parts: &[Part]| {
+            if parts.len() > 1 && catalog.chosen.is_none() {
+                sender.executor.state.select_limit()
+            } else {
+                u64::MAX
+            }
         };
         let (parts, order): (&[Part], Option<&Merged>) = match plan.route {
             Route::Anywhere => {

@@ -62,9 +62,10 @@ pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
             };
             let all_own = assignments.iter().all(|it| is_own(it.scope));
             // An assigned value may be a subquery.
-            match all_own {
-                true => reads(statement, sql),
-                false => Needs::EVERYWHERE,
+            if all_own {
+                reads(statement, sql)
+            } else {
+                Needs::EVERYWHERE
             }
         }
         Kind::Show(show) => {
@@ -117,9 +118,10 @@ fn trait_needs(traits: Traits) -> Needs {
 /// variables and functions before they know their rights.
 fn reads(statement: &Statement, sql: &[u8]) -> Needs {
     let text = statement.span.of(sql);
-    match has(text, b"from") || has(text, b"table") {
-        true => Needs::READ,
-        false => Needs::NONE,
+    if has(text, b"from") || has(text, b"table") {
+        Needs::READ
+    } else {
+        Needs::NONE
     }
 }
 
@@ -212,9 +214,10 @@ pub fn check(
         check_place(user, needs.rights, place)?;
         is_known = true;
     }
-    match is_known {
-        true => Ok(()),
-        false => check_anywhere(user, needs.rights),
+    if is_known {
+        Ok(())
+    } else {
+        check_anywhere(user, needs.rights)
     }
 }
 
@@ -229,18 +232,20 @@ pub fn check_information(user: &User, text: &[u8]) -> Result<(), RouterError> {
         text.contains(&b'\\') || names.any(is_of_others)
     };
     let is_allowed = user.rights_everywhere().admin || !is_of_others(text) || !names_one();
-    match is_allowed {
-        true => Ok(()),
-        false => Err(missing(user, "admin".to_owned(), "'*'")),
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(missing(user, "admin".to_owned(), "'*'"))
     }
 }
 
 /// With no keyspace named or selected, a read can only reach `information_schema`. Other rights are needed globally.
 fn check_anywhere(user: &User, needed: Rights) -> Result<(), RouterError> {
     let lacking = needed.without(user.rights_everywhere());
-    match lacking.without(Needs::READ.rights) == Rights::NONE {
-        true => Ok(()),
-        false => Err(missing(user, lacking.to_string(), "'*'")),
+    if lacking.without(Needs::READ.rights) == Rights::NONE {
+        Ok(())
+    } else {
+        Err(missing(user, lacking.to_string(), "'*'"))
     }
 }
 

@@ -255,9 +255,10 @@ impl Session {
         self.switches.before_switch = None;
         self.context.end_command();
         self.transaction.end_command(&self.worker, &self.state);
-        self.transaction_since = match self.state.is_in_transaction() {
-            true => self.transaction_since.or_else(|| Some(Instant::now())),
-            false => None,
+        self.transaction_since = if self.state.is_in_transaction() {
+            self.transaction_since.or_else(|| Some(Instant::now()))
+        } else {
+            None
         };
         let kept_for = self.state.kept_for();
         self.state.process.end(kept_for, self.transaction_since);

@@ -65,9 +65,10 @@ async fn forwarded_statements_allocate_no_memory() {
     router.spread(&[&server], 4).await;
     for (keyspace, is_prepared) in [("shop", false), ("shop", true), ("spread", false)] {
         let mut client = passed::session(&router, keyspace);
-        let command = match is_prepared {
-            true => passed::prepared(&mut client),
-            false => passed::text(),
+        let command = if is_prepared {
+            passed::prepared(&mut client)
+        } else {
+            passed::text()
         };
         let what = format!("{keyspace}, prepared: {is_prepared}");
         let allocations = count(&mut client, &command);

@@ -67,9 +67,10 @@ fn stand_in(
     hash: &dyn Fn(&[u8]) -> u64,
 ) -> String {
     let is_text = token.kind == TokenKind::Text;
-    let value = match is_text {
-        true => string_value(text, options),
-        false => text.into(),
+    let value = if is_text {
+        string_value(text, options)
+    } else {
+        text.into()
     };
     // The stand-in fits a signed INT. A number gets the same stand-in with or without quotes.
     let number = hash(&value) % i32::MAX as u64 + 1;
@@ -100,10 +101,7 @@ fn stand_in(
         _ if starts_like(b"00:00:00") => time,
         _ => format!("v{number:x}"),
     };
-    match is_text {
-        true => format!("'{plain}'"),
-        false => plain,
-    }
+    if is_text { format!("'{plain}'") } else { plain }
 }
 
 #[cfg(test)]

@@ -41,9 +41,10 @@ pub fn check(config: &Config) -> Result<(), ConfigErrors> {
                 .map(|error| format!("[router] {error:#}")),
         );
     }
-    match mistakes.is_empty() {
-        true => Ok(()),
-        false => Err(ConfigErrors(mistakes)),
+    if mistakes.is_empty() {
+        Ok(())
+    } else {
+        Err(ConfigErrors(mistakes))
     }
 }
 

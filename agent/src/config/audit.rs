@@ -14,9 +14,12 @@ pub struct AuditConfig {
 impl AuditConfig {
     pub(super) fn resolve(section: &mut Section) -> Self {
         let is_on = section.flag("audit_log");
-        let users = section.list("audit_users", |name| match name.is_empty() {
-            true => Err("a user's name is empty".to_owned()),
-            false => Ok(name.to_owned()),
+        let users = section.list("audit_users", |name| {
+            if name.is_empty() {
+                Err("a user's name is empty".to_owned())
+            } else {
+                Ok(name.to_owned())
+            }
         });
         if !is_on && !users.is_empty() {
             section.mistake("audit_users needs audit_log = true");

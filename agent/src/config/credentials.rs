@@ -74,14 +74,15 @@ impl PasswordFile {
             Password { used, second }
         });
         root.finish(&mut errors);
-        match errors.is_empty() {
-            true => Ok(Self {
+        if errors.is_empty() {
+            Ok(Self {
                 admin,
                 replication,
                 app,
                 has_surplus,
-            }),
-            false => Err(errors),
+            })
+        } else {
+            Err(errors)
         }
     }
 

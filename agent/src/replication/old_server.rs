@@ -52,9 +52,10 @@ fn number(row: &Row, column: &str) -> u64 {
 /// Starts the channel to the old server, and creates it first if it does not exist.
 pub async fn follow(conn: &mut AdminConn, follow: &Follow) -> Result<(), StatusError> {
     let is_there = conn.row("SHOW REPLICA STATUS").await?.is_some();
-    match is_there {
-        true => run(conn, "STOP REPLICA").await?,
-        false => configure(conn, follow).await?,
+    if is_there {
+        run(conn, "STOP REPLICA").await?
+    } else {
+        configure(conn, follow).await?
     }
     // Replication filters do not survive a restart of mysqld.
     run(conn, &filter(follow)).await?;
@@ -141,9 +142,10 @@ async fn fetch_again(conn: &mut AdminConn) -> Result<(), StatusError> {
         }
         // The applier checks its UNTIL condition only before the next event, and there may be none.
         let state = text(row, "Replica_SQL_Running_State").unwrap_or_default();
-        match state.contains("has read all relay log") {
-            true => run(conn, "STOP REPLICA SQL_THREAD").await?,
-            false => sleep(GAPS_PAUSE).await,
+        if state.contains("has read all relay log") {
+            run(conn, "STOP REPLICA SQL_THREAD").await?
+        } else {
+            sleep(GAPS_PAUSE).await
         }
     }
 }

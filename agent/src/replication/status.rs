@@ -173,9 +173,10 @@ pub async fn observe(
             channel.heartbeat_age_ms = youngest(channel.heartbeat_age_ms, received_ms);
         }
     }
-    let newest_acker = match interest.ackers {
-        true => newest_acker(conn).await?,
-        false => None,
+    let newest_acker = if interest.ackers {
+        newest_acker(conn).await?
+    } else {
+        None
     };
     let schemas = known
         .schemas

@@ -26,9 +26,10 @@ pub fn step(check: &mut RowCheck, order: Option<RowCheckOrder>, facts: &Facts<'_
             server_uuid: uuid.to_owned(),
             // A former primary gets a new uuid but keeps its data, so known differences are rechecked soon. Otherwise
             // the checks of a cluster's tablets are spread over the week.
-            next_unix_ms: match check.differences.is_empty() {
-                true => facts.now_ms + DAY_MS + facts.random % (WEEK_MS - DAY_MS),
-                false => facts.now_ms + 60_000,
+            next_unix_ms: if check.differences.is_empty() {
+                facts.now_ms + DAY_MS + facts.random % (WEEK_MS - DAY_MS)
+            } else {
+                facts.now_ms + 60_000
             },
             ..RowCheck::default()
         };

@@ -94,9 +94,10 @@ impl ProbeLocation {
                 && (self.device)(&layout.mysql_dir) != (self.device)(&layout.data_dir)
         };
         self.is_apart = self.is_apart || is_apart();
-        match self.is_apart {
-            true => &layout.mysql_dir,
-            false => &layout.data_dir,
+        if self.is_apart {
+            &layout.mysql_dir
+        } else {
+            &layout.data_dir
         }
     }
 }

@@ -443,10 +443,11 @@ impl Host {
         let login = Some((self.status.incarnation, password.to_owned()));
         let channel = server.channel.as_mut().filter(|it| it.foreign.is_none());
         if let Some(channel) = channel.filter(|_| self.channel_login != login) {
-            match control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
-                true => self.channel_login = login,
+            if control::logs_in_with(conn, password, self.server_ca.as_deref()).await? {
+                self.channel_login = login
+            } else {
                 // This makes the core reconfigure the channel, which keeps the relay log.
-                false => channel.own_account = false,
+                channel.own_account = false
             }
         }
         reserved_connections::keep(conn, &mut self.widened, known.connections).await?;

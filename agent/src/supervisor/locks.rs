@@ -130,17 +130,19 @@ impl Watcher {
             end(&mut conn, kill, limit_ms).await?;
         }
         self.conn = Some(conn);
-        Ok(match applier == Applier::Awaited || !kills.is_empty() {
-            true => PERIOD_URGENT,
-            false => PERIOD,
+        Ok(if applier == Applier::Awaited || !kills.is_empty() {
+            PERIOD_URGENT
+        } else {
+            PERIOD
         })
     }
 }
 
 async fn end(conn: &mut AdminConn, kill: &Kill, limit_ms: u64) -> Result<(), AdminError> {
-    let what = match kill.is_statement_only {
-        true => "QUERY",
-        false => "CONNECTION",
+    let what = if kill.is_statement_only {
+        "QUERY"
+    } else {
+        "CONNECTION"
     };
     let statement = format!("KILL {what} {}", kill.session.id);
     tracing::warn!(%statement, user = %kill.session.user, lock = %kill.object, limit_ms,

@@ -62,9 +62,10 @@ impl Probes {
     /// Enables the heartbeat write while this tablet serves as primary. If mysqld does not answer, nothing changes.
     pub(super) fn note_serving(&self, observed: &Observed, is_serving: bool) {
         let is_mute = is_up(&observed.process) && observed.server.is_none();
-        let life = match is_mute {
-            true => self.open_life(observed),
-            false => is_serving.then_some(observed.incarnation.0),
+        let life = if is_mute {
+            self.open_life(observed)
+        } else {
+            is_serving.then_some(observed.incarnation.0)
         };
         self.open
             .send_if_modified(|open| std::mem::replace(open, life) != life);

@@ -86,9 +86,10 @@ async fn carry_out(
         Work::Push {
             epoch, incarnation, ..
         } => {
-            let row = match has_internal_tables(&mut conn).await? {
-                true => epoch_row(*epoch, alias, *incarnation),
-                false => EMPTY_COMMIT.to_owned(),
+            let row = if has_internal_tables(&mut conn).await? {
+                epoch_row(*epoch, alias, *incarnation)
+            } else {
+                EMPTY_COMMIT.to_owned()
             };
             conn.execute_within(&row, ACKNOWLEDGED_LIMIT).await
         }
@@ -209,9 +210,10 @@ async fn run_statements(
     }
     for statement in &task.statements {
         let summary = summarize(statement.as_bytes(), &LexOptions::default());
-        let conn = match summary.starts_with(b"DROP") {
-            true => &mut *admin,
-            false => &mut *user,
+        let conn = if summary.starts_with(b"DROP") {
+            &mut *admin
+        } else {
+            &mut *user
         };
         for divergence in Divergence::find(statement, &LexOptions::default()) {
             if would_diverge(conn, &divergence, &task.schema).await? {

@@ -162,9 +162,10 @@ impl Work {
                 port: self.mysqld.port,
             },
         );
-        let source = match reign.primary == self.tablet.alias {
-            true => self.own_server(),
-            false => self.primary(account(&user, &self.config.credentials.replication))?,
+        let source = if reign.primary == self.tablet.alias {
+            self.own_server()
+        } else {
+            self.primary(account(&user, &self.config.credentials.replication))?
         };
         Ok(Archive {
             cluster_id: self.cluster_id.clone(),
@@ -274,9 +275,10 @@ impl Work {
 
     async fn plan(&self, store: &Store, job: &Job) -> anyhow::Result<Plan> {
         let point = job.point.as_ref().context("the job names no position")?;
-        let moment = match point.with_log {
-            true => Moment::Set(point.gtid.clone()),
-            false => Moment::Backup,
+        let moment = if point.with_log {
+            Moment::Set(point.gtid.clone())
+        } else {
+            Moment::Backup
         };
         let mut prefix = self.prefix(point.lineage);
         if let Some(source) = &job.source {

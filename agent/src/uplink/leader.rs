@@ -130,9 +130,10 @@ pub async fn dial(
 ) -> Result<Channel, Status> {
     let unavailable =
         |error: String| Status::unavailable(format!("{}:{}: {error}", member.host, member.port));
-    let host = match member.host.contains(':') {
-        true => format!("[{}]", member.host),
-        false => member.host.clone(),
+    let host = if member.host.contains(':') {
+        format!("[{}]", member.host)
+    } else {
+        member.host.clone()
     };
     let endpoint = Dial::from_shared(format!("http://{host}:{}", member.port))
         .map_err(|error| unavailable(error.to_string()))?

@@ -202,9 +202,10 @@ impl Saver {
     fn take(&mut self, snapshot: Arc<RoutingSnapshot>) {
         let revision = snapshot.version.revision;
         let is_kept = |kept: &Arc<RoutingSnapshot>| kept.version.revision == revision;
-        let period = match self.kept.as_ref().is_some_and(is_kept) {
-            true => SAVE_PERIOD_HEALTH,
-            false => SAVE_PERIOD,
+        let period = if self.kept.as_ref().is_some_and(is_kept) {
+            SAVE_PERIOD_HEALTH
+        } else {
+            SAVE_PERIOD
         };
         let due = Instant::now() + period;
         self.due = Some(self.due.map_or(due, |before| before.min(due)));

@@ -150,9 +150,10 @@ impl Keyspace {
     /// Compiles the keyspace. If it has errors, returns all findings instead.
     pub fn compile(&self) -> Result<CompiledKeyspace, Vec<Finding>> {
         let (compiled, findings) = self.judge("");
-        match findings.iter().any(Finding::is_error) {
-            true => Err(findings),
-            false => Ok(compiled),
+        if findings.iter().any(Finding::is_error) {
+            Err(findings)
+        } else {
+            Ok(compiled)
         }
     }
 

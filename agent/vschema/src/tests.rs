@@ -57,9 +57,10 @@ fn lines(findings: &[Finding]) -> String {
 
 /// Returns all findings for a document of one keyspace or of all keyspaces.
 fn findings(text: &str) -> Vec<Finding> {
-    let found = match text.contains("\"keyspaces\"") {
-        true => Vschema::parse(text).map(|parsed| parsed.check()),
-        false => Keyspace::parse(text).map(|parsed| parsed.check()),
+    let found = if text.contains("\"keyspaces\"") {
+        Vschema::parse(text).map(|parsed| parsed.check())
+    } else {
+        Keyspace::parse(text).map(|parsed| parsed.check())
     };
     found.unwrap_or_else(|errors| errors)
 }

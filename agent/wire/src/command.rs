@@ -198,9 +198,10 @@ impl<'a> Command<'a> {
 /// Encodes a COM_QUERY for one of the router's own statements, on a connection with these capabilities.
 #[must_use]
 pub fn encode_query(sql: &[u8], capabilities: Capabilities) -> Vec<u8> {
-    let attributes: &[u8] = match capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
-        true => &attributes::NONE,
-        false => &[],
+    let attributes: &[u8] = if capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+        &attributes::NONE
+    } else {
+        &[]
     };
     [&[CommandByte::QUERY.0], attributes, sql].concat()
 }

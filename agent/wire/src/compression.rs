@@ -33,9 +33,10 @@ impl Algorithm {
         if capabilities.contains(Capabilities::COMPRESS) {
             return Some(Self::Zlib);
         }
-        let level = match ZSTD_LEVELS.contains(&zstd_level) {
-            true => zstd_level,
-            false => ZSTD_LEVEL_DEFAULT,
+        let level = if ZSTD_LEVELS.contains(&zstd_level) {
+            zstd_level
+        } else {
+            ZSTD_LEVEL_DEFAULT
         };
         capabilities
             .contains(Capabilities::ZSTD_COMPRESSION)
@@ -166,10 +167,11 @@ impl Compression {
     /// Compresses `plain` and appends the frames to `out`.
     pub fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
         for piece in plain.chunks(PIECE_LENGTH_MAX) {
-            let packed = match piece.len() >= PACKED_LENGTH_MIN {
+            let packed = if piece.len() >= PACKED_LENGTH_MIN {
                 // Compressing into memory should not fail. If it does, the piece is sent uncompressed.
-                true => self.algorithm.pack(piece).ok(),
-                false => None,
+                self.algorithm.pack(piece).ok()
+            } else {
+                None
             };
             match packed.filter(|packed| packed.len() < piece.len()) {
                 Some(packed) => self.put_frame(&packed, piece.len(), out),

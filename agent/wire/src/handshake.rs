@@ -194,9 +194,10 @@ pub fn parse_client_first(payload: &[u8], offered: Capabilities) -> Result<Clien
     } else {
         Vec::new()
     };
-    let zstd_level = match has(Capabilities::ZSTD_COMPRESSION) && !reader.is_empty() {
-        true => reader.u8()?,
-        false => 0,
+    let zstd_level = if has(Capabilities::ZSTD_COMPRESSION) && !reader.is_empty() {
+        reader.u8()?
+    } else {
+        0
     };
     Ok(ClientFirst::Response(Box::new(HandshakeResponse {
         capabilities: capabilities & offered,

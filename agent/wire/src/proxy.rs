@@ -36,9 +36,10 @@ pub fn parse(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
 fn text(bytes: &[u8]) -> Result<Option<Header>, Malformed> {
     let allowed = &bytes[..bytes.len().min(TEXT_LENGTH_MAX)];
     let Some(end) = allowed.windows(2).position(|it| it == b"\r\n") else {
-        return match allowed.len() < TEXT_LENGTH_MAX {
-            true => Ok(None),
-            false => Err(Malformed("the header is too long")),
+        return if allowed.len() < TEXT_LENGTH_MAX {
+            Ok(None)
+        } else {
+            Err(Malformed("the header is too long"))
         };
     };
     let line = String::from_utf8_lossy(&bytes[..end]);

@@ -70,9 +70,10 @@ impl Column {
 
     /// Appends the payload of its column definition.
     pub fn put(&self, out: &mut Vec<u8>) {
-        let collation = match self.is_binary {
-            true => COLLATION_BINARY,
-            false => COLLATION_UTF8MB4,
+        let collation = if self.is_binary {
+            COLLATION_BINARY
+        } else {
+            COLLATION_UTF8MB4
         };
         put_lenenc_bytes(out, b"def");
         for name in [&b""[..], b"", b"", &self.name, b""] {

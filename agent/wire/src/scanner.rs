@@ -261,9 +261,10 @@ impl ResponseScanner {
     }
 
     fn behind_columns(&self) -> State {
-        match self.deprecates_eof() {
-            true => State::Rows,
-            false => State::ColumnsEof,
+        if self.deprecates_eof() {
+            State::Rows
+        } else {
+            State::ColumnsEof
         }
     }
 
@@ -300,9 +301,10 @@ impl ResponseScanner {
                     return Err(Malformed("a result without columns"));
                 }
                 self.summary.has_rows = true;
-                self.state = match has_definitions {
-                    true => State::Columns(count),
-                    false => self.behind_columns(),
+                self.state = if has_definitions {
+                    State::Columns(count)
+                } else {
+                    self.behind_columns()
                 };
                 Ok(None)
             }

@@ -59,9 +59,12 @@ pub(crate) fn read(
 fn decode(kind: u16, bytes: &[u8]) -> Result<Value, Malformed> {
     const WRONG: Malformed = Malformed("parameter value whose length does not match its type");
     let is_unsigned = kind & UNSIGNED != 0;
-    let integer = |signed: Option<i64>, unsigned: Option<u64>| match is_unsigned {
-        true => unsigned.map(Value::Unsigned).ok_or(WRONG),
-        false => signed.map(Value::Signed).ok_or(WRONG),
+    let integer = |signed: Option<i64>, unsigned: Option<u64>| {
+        if is_unsigned {
+            unsigned.map(Value::Unsigned).ok_or(WRONG)
+        } else {
+            signed.map(Value::Signed).ok_or(WRONG)
+        }
     };
     fn fixed<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
         bytes.try_into().ok()
@@ -141,9 +144,10 @@ fn time(bytes: &[u8]) -> Result<Value, Malformed> {
 }
 
 fn fraction(reader: &mut PayloadReader<'_>) -> Result<String, Malformed> {
-    match reader.is_empty() {
-        true => Ok(String::new()),
-        false => Ok(format!(".{:06}", reader.u32()?)),
+    if reader.is_empty() {
+        Ok(String::new())
+    } else {
+        Ok(format!(".{:06}", reader.u32()?))
     }
 }
 

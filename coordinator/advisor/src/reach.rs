@@ -148,14 +148,15 @@ impl Reach {
             .skip(1)
             .filter_map(|it| it.split('`').next()?.parse().ok());
         let named: Vec<usize> = named.filter(|it| *it < keyspace.shards.len()).collect();
-        match named.is_empty() {
-            true => self.shards.extend(
+        if named.is_empty() {
+            self.shards.extend(
                 keyspace
                     .shards
                     .iter()
                     .position(|it| it.schema == part.schema),
-            ),
-            false => self.shards.extend(named),
+            )
+        } else {
+            self.shards.extend(named)
         }
     }
 }

@@ -225,9 +225,10 @@ impl Health {
                 before.source_lost_since_ms
             }),
             has_heard_source: has_heard_source || hears_source(&report),
-            source_missed_ms: match has_heard_source && misses_source(&report) {
-                true => Some(now.monotonic_ms),
-                false => same_source.and_then(|before| before.source_missed_ms),
+            source_missed_ms: if has_heard_source && misses_source(&report) {
+                Some(now.monotonic_ms)
+            } else {
+                same_source.and_then(|before| before.source_missed_ms)
             },
             bad_disk_since_ms: since(report.has_bad_disk(), |before| before.bad_disk_since_ms),
             stream_ended: false,

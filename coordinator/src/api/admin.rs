@@ -226,9 +226,12 @@ impl wire::admin_server::Admin for Admin {
         let request = caller::take(request);
         let set: ReplicaSetName = error::field("replica_set", &request.replica_set)?;
         let ended = set.clone();
-        let make = move |core: &Core, id: &str, now| match request.forget {
-            true => core.leader_view(now).forget_following(&set, id),
-            false => core.leader_view(now).open_following(&set, id),
+        let make = move |core: &Core, id: &str, now| {
+            if request.forget {
+                core.leader_view(now).forget_following(&set, id)
+            } else {
+                core.leader_view(now).open_following(&set, id)
+            }
         };
         let written = self.write(request.request_id, make).await?;
         answer(written).inspect(|_| self.streams.passwords.forget(&ended))
@@ -271,9 +274,10 @@ impl wire::admin_server::Admin for Admin {
         let parsed = request.tablets.iter().map(|it| error::field("tablets", it));
         let aliases: Vec<TabletAlias> = parsed.collect::<Result<_, _>>()?;
         let (drained, exclusive) = (request.drained, request.exclusive);
-        let _turn = match exclusive {
-            true => Some(self.exclusive_drain.lock().await),
-            false => None,
+        let _turn = if exclusive {
+            Some(self.exclusive_drain.lock().await)
+        } else {
+            None
         };
         let make = move |core: &Core, id: &str, now| {
             if drained && exclusive {
@@ -446,9 +450,12 @@ impl wire::admin_server::Admin for Admin {
         };
         let verdict = definitions::check(&self.node, &self.routers, &keyspace, change).await?;
         let count = tables.len();
-        let build = move |state: &State, now| match replace {
-            true => intent::replace_vschema(state, &keyspace, tables.clone(), "", now),
-            false => intent::apply_vschema(state, &keyspace, tables.clone(), "", now),
+        let build = move |state: &State, now| {
+            if replace {
+                intent::replace_vschema(state, &keyspace, tables.clone(), "", now)
+            } else {
+                intent::apply_vschema(state, &keyspace, tables.clone(), "", now)
+            }
         };
         let written = write_ahead(&self.node, request.request_id, count, build);
         let revision = written.await?.revision;

@@ -106,9 +106,10 @@ impl Certificates {
         for member in status.members {
             let (tls, own_id) = (tls.clone(), status.id);
             asked.spawn(async move {
-                let certificate = match member.id == own_id {
-                    true => Some(tls.current().leaf.identity.id.clone()),
-                    false => presented_id(&member.address, &tls, WAIT_MAX).await,
+                let certificate = if member.id == own_id {
+                    Some(tls.current().leaf.identity.id.clone())
+                } else {
+                    presented_id(&member.address, &tls, WAIT_MAX).await
                 };
                 Member {
                     id: member.id,

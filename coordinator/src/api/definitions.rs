@@ -77,9 +77,10 @@ pub async fn check(
         }));
     };
     let more = Duration::from_secs((check.new_vschema.len() / BYTES_PER_SECOND) as u64);
-    let limit = match check.statements.is_empty() {
-        true => DDL_CHECK_TIME_MAX.min(CHECK_TIME_MAX + more),
-        false => DDL_CHECK_TIME_MAX,
+    let limit = if check.statements.is_empty() {
+        DDL_CHECK_TIME_MAX.min(CHECK_TIME_MAX + more)
+    } else {
+        DDL_CHECK_TIME_MAX
     };
     let answers = routers
         .ask_within(What::Check(check), |it| it == router, limit)

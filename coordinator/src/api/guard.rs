@@ -58,9 +58,10 @@ async fn guard(
     let serving = admit(admission, request, next);
     let response = caller::within(call.clone(), serving).await;
     write_down(&call, code(&response), began);
-    match call.is_operator() {
-        true => response,
-        false => response.map(|body| viewers::body(method, body)),
+    if call.is_operator() {
+        response
+    } else {
+        response.map(|body| viewers::body(method, body))
     }
 }
 

@@ -112,9 +112,10 @@ pub fn explain(sessions: &mut [BusySession], waits: &[LockWait]) {
 fn heads<'a>(waiter: Party<'a>, holders: &Holders<'a>) -> BTreeSet<Party<'a>> {
     let mut seen = awaited(waiter, holders);
     seen.retain(|it| !holders.contains_key(it));
-    match seen.is_empty() {
-        true => holders[&waiter].clone(),
-        false => seen,
+    if seen.is_empty() {
+        holders[&waiter].clone()
+    } else {
+        seen
     }
 }
 

@@ -48,12 +48,11 @@ impl maintenance_server::Maintenance for Maintenance {
         request: Request<wire::CoordinatorStatusRequest>,
     ) -> Result<Response<wire::CoordinatorStatusResponse>, Status> {
         caller::take(request);
-        let mut status = match self.is_waiting() {
-            true => waiting(),
-            false => {
-                let look = self.node.read(false, status).await;
-                look.map_err(error::of_read)?
-            }
+        let mut status = if self.is_waiting() {
+            waiting()
+        } else {
+            let look = self.node.read(false, status).await;
+            look.map_err(error::of_read)?
         };
         status.uptime_ms = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
         status.resident_bytes = resident_bytes().unwrap_or(0);

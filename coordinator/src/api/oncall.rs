@@ -113,9 +113,10 @@ impl OnCall {
     /// The current findings, redacted if the caller is a viewer.
     pub fn findings(&self, sight: ClusterView<'_>, is_viewer: bool) -> Arc<CurrentFindings> {
         let found = self.monitor.look(sight);
-        match is_viewer {
-            true => Arc::new(found.reworded(viewers::finding)),
-            false => found,
+        if is_viewer {
+            Arc::new(found.reworded(viewers::finding))
+        } else {
+            found
         }
     }
 

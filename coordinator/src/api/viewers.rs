@@ -22,10 +22,11 @@ pub const HIDDEN: &str = "(hidden)";
 
 /// Refuses a viewer's lookup of one user by name, because the answer would confirm a guessed name.
 pub(super) fn refuse_lookup_of_user(is_lookup: bool) -> Result<(), Status> {
-    match is_lookup && caller::is_viewer() {
-        true => Err(Status::permission_denied(
+    if is_lookup && caller::is_viewer() {
+        Err(Status::permission_denied(
             "the role viewer cannot look up an SQL user by name: list them all, or use a certificate with the role operator",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -50,9 +50,10 @@ where
     F: Fn(&Core, &str, Now) -> Result<Command, Refusal> + Clone + Send + 'static,
 {
     let named = !request_id.is_empty();
-    let request_id = match named {
-        true => request_id,
-        false => format!("api-{:032x}", rand::random::<u128>()),
+    let request_id = if named {
+        request_id
+    } else {
+        format!("api-{:032x}", rand::random::<u128>())
     };
     // The outcome of a longer id cannot be stored, so it is refused before any check that depends on the state.
     let longest = attempt_id(&request_id, attempts.saturating_sub(1)).len();

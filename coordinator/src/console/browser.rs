@@ -100,9 +100,10 @@ async fn serve(
         )
             .into_response();
     }
-    let (cookie, secure) = match console.api.http_listen.ip().is_loopback() {
-        true => ("vitrail=", ""),
-        false => ("__Host-vitrail=", "; Secure"),
+    let (cookie, secure) = if console.api.http_listen.ip().is_loopback() {
+        ("vitrail=", "")
+    } else {
+        ("__Host-vitrail=", "; Secure")
     };
     let with_cookie = |ticket: &str, seconds: i64| {
         let value =

@@ -94,9 +94,10 @@ fn path(points: &[Option<f64>], top: f64) -> String {
             let x = index * WIDTH / (points.len() - 1);
             let y = HEIGHT as f64 * (1.0 - value / top);
             // An isolated point is a zero-length line, which round line caps draw as a dot.
-            let _ = match is_drawing {
-                true => write!(path, "L{x} {y:.0}"),
-                false => write!(path, "M{x} {y:.0}h0"),
+            let _ = if is_drawing {
+                write!(path, "L{x} {y:.0}")
+            } else {
+                write!(path, "M{x} {y:.0}h0")
             };
         }
         is_drawing = point.is_some();

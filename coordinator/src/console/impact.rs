@@ -76,9 +76,10 @@ pub fn verdict(all: &[Impact<'_>]) -> Option<String> {
             names.push(format!("{more} more keyspaces"));
         }
         let last = names.pop()?;
-        Some(match names.is_empty() {
-            true => format!("{verb} in {last}"),
-            false => format!("{verb} in {} and {last}", names.join(", ")),
+        Some(if names.is_empty() {
+            format!("{verb} in {last}")
+        } else {
+            format!("{verb} in {} and {last}", names.join(", "))
         })
     };
     let clauses = [clause(Effect::Fail, "fail"), clause(Effect::Wait, "wait")];

@@ -85,23 +85,26 @@ impl<'a> View<'a> {
 
     /// Hides text from non-operators. Use it for text that may hold row values or SQL user names, such as MySQL errors.
     pub fn private<'t>(&self, text: &'t str) -> &'t str {
-        match self.visitor.sees_all() {
-            true => text,
-            false => viewers::HIDDEN,
+        if self.visitor.sees_all() {
+            text
+        } else {
+            viewers::HIDDEN
         }
     }
 
     pub fn sql(&self, text: &str) -> String {
-        match self.visitor.sees_all() {
-            true => text.to_owned(),
-            false => viewers::statement(text),
+        if self.visitor.sees_all() {
+            text.to_owned()
+        } else {
+            viewers::statement(text)
         }
     }
 
     pub fn event(&self, event: &'a AuditEvent) -> Cow<'a, AuditEvent> {
-        match self.visitor.sees_all() {
-            true => Cow::Borrowed(event),
-            false => Cow::Owned(viewers::event(event)),
+        if self.visitor.sees_all() {
+            Cow::Borrowed(event)
+        } else {
+            Cow::Owned(viewers::event(event))
         }
     }
 

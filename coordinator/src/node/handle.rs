@@ -247,12 +247,15 @@ impl Handle {
         linearizable: bool,
         look: impl FnOnce(&Core, &NodeStatus) -> T + Send + 'static,
     ) -> Result<T, ReadError> {
-        self.look(look, move |view| match linearizable {
-            true => Request::Read {
-                of_leader: true,
-                view,
-            },
-            false => Request::Look { view },
+        self.look(look, move |view| {
+            if linearizable {
+                Request::Read {
+                    of_leader: true,
+                    view,
+                }
+            } else {
+                Request::Look { view }
+            }
         })
         .await
     }

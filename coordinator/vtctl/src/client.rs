@@ -212,13 +212,14 @@ fn distrusted(address: &str, error: &DialError) -> Failure {
 
 /// A connection to one coordinator, whether it leads or not.
 pub async fn dial(address: &str, tls: Option<&TlsFiles>) -> Result<Channel, Failure> {
-    open(address, tls)
-        .await
-        .map_err(|error| match error.refused {
-            true => distrusted(address, &error),
-            false => Failure::new(Kind::Unreachable, format!("{address}: {}", error.what))
-                .next("check the address, and that a coordinator is running there"),
-        })
+    open(address, tls).await.map_err(|error| {
+        if error.refused {
+            distrusted(address, &error)
+        } else {
+            Failure::new(Kind::Unreachable, format!("{address}: {}", error.what))
+                .next("check the address, and that a coordinator is running there")
+        }
+    })
 }
 
 /// Converts the error of a coordinator that was addressed directly, without following the leader.

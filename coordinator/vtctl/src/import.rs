@@ -137,9 +137,10 @@ impl Import<'_> {
                 "CREATE TABLE IF NOT EXISTS {mark} (id INT PRIMARY KEY) COMMENT '{comment}'"
             ))
             .await?;
-        match self.survey.order.reason.is_some() {
-            true => self.run_in_order().await?,
-            false => self.run_in_parallel().await?,
+        if self.survey.order.reason.is_some() {
+            self.run_in_order().await?
+        } else {
+            self.run_in_parallel().await?
         }
         self.raise_sequences().await?;
         self.replicas.wait_for_all(self.survey).await?;

@@ -87,9 +87,10 @@ impl Obstacle {
         if is_loopback && !matches!(self, Self::Handshake(_)) {
             return None;
         }
-        let state = match is_encrypted {
-            true => "encrypted, but whoever answers there gets the password",
-            false => "neither encrypted nor verified",
+        let state = if is_encrypted {
+            "encrypted, but whoever answers there gets the password"
+        } else {
+            "neither encrypted nor verified"
         };
         Some(format!(
             "warning: the router at {host}:{port} {}; the connection is {state}\n  next: {}",

@@ -146,9 +146,10 @@ impl TailReader {
                 self.note(data)?;
             }
         }
-        match rest.is_empty() {
-            true => Ok(()),
-            false => Err(too_large()),
+        if rest.is_empty() {
+            Ok(())
+        } else {
+            Err(too_large())
         }
     }
 
@@ -256,9 +257,10 @@ fn check(event: &Event) -> io::Result<()> {
     };
     let is_good = algorithm == BinlogChecksumAlg::BINLOG_CHECKSUM_ALG_OFF
         || event.calc_checksum(algorithm) == u32::from_le_bytes(checksum);
-    match is_good {
-        true => Ok(()),
-        false => Err(io::Error::other("an event is damaged: checksum mismatch")),
+    if is_good {
+        Ok(())
+    } else {
+        Err(io::Error::other("an event is damaged: checksum mismatch"))
     }
 }
 

@@ -50,12 +50,13 @@ impl TryFrom<wire::DumpPosition> for Position {
     type Error = ConvertError;
 
     fn try_from(position: wire::DumpPosition) -> Result<Self, ConvertError> {
-        Ok(match position.file.is_empty() {
-            true => Self::Gtids(parse("gtids", &position.gtids)?),
-            false => Self::File {
+        Ok(if position.file.is_empty() {
+            Self::Gtids(parse("gtids", &position.gtids)?)
+        } else {
+            Self::File {
                 name: position.file,
                 offset: position.offset,
-            },
+            }
         })
     }
 }

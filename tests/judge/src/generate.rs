@@ -101,9 +101,10 @@ pub async fn generate(wish: &Wish) -> Result<Report> {
 pub fn reason(text: &str) -> String {
     let words = text.split(' ').map(|word| {
         let bare = word.trim_matches(|it: char| !it.is_alphanumeric() && it != '_');
-        match tables::is_name(bare) {
-            true => word.replace(bare, ".."),
-            false => word.to_owned(),
+        if tables::is_name(bare) {
+            word.replace(bare, "..")
+        } else {
+            word.to_owned()
         }
     });
     words.collect::<Vec<_>>().join(" ")

@@ -139,9 +139,10 @@ impl ReorderedTables {
         if expected.difference(found) == Some(Difference::Order)
             && let Some(is_right) = is_sorted_alike(sql, expected, found)
         {
-            return Ok(match is_right {
-                true => Judgement::Right,
-                false => Judgement::Wrong,
+            return Ok(if is_right {
+                Judgement::Right
+            } else {
+                Judgement::Wrong
             });
         }
         let is_folded = !matches!(
@@ -175,11 +176,10 @@ impl ReorderedTables {
         if !is_open {
             return self.judge_by_other_plans(&text, expected, found).await;
         }
-        Ok(match is_folded {
-            true => Judgement::Right,
-            false => {
-                Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
-            }
+        Ok(if is_folded {
+            Judgement::Right
+        } else {
+            Judgement::Open("the answer depends on the order of rows or on indexes".to_owned())
         })
     }
 
@@ -200,9 +200,10 @@ impl ReorderedTables {
             .await?;
         let unmerged = self.run_unmerged(text.as_bytes()).await?;
         let is_ours = |it: &StatementResult| it.is_like(found) && !it.is_like(expected);
-        Ok(match [other, unindexed, unmerged].iter().any(is_ours) {
-            true => Judgement::Fault,
-            false => Judgement::Wrong,
+        Ok(if [other, unindexed, unmerged].iter().any(is_ours) {
+            Judgement::Fault
+        } else {
+            Judgement::Wrong
         })
     }
 
@@ -211,9 +212,10 @@ impl ReorderedTables {
         let text = self.for_copies(sql);
         self.copy(&text, 0).await?;
         Ok(
-            match self.run_unmerged(text.as_bytes()).await?.is_like(found) {
-                true => Judgement::Fault,
-                false => Judgement::Wrong,
+            if self.run_unmerged(text.as_bytes()).await?.is_like(found) {
+                Judgement::Fault
+            } else {
+                Judgement::Wrong
             },
         )
     }

@@ -205,9 +205,10 @@ impl StatementResult {
                 if one == other {
                     return None;
                 }
-                match sorted(one) == sorted(other) {
-                    true => Some(Difference::Order),
-                    false => Some(Difference::Rows),
+                if sorted(one) == sorted(other) {
+                    Some(Difference::Order)
+                } else {
+                    Some(Difference::Rows)
                 }
             }
             _ => Some(Difference::Columns),

@@ -54,14 +54,15 @@ impl World {
         let is_sharded = vschema.is_some();
         let shards = if is_sharded { shards } else { 1 };
         let bound = |number: usize| number * 256 / shards;
-        let schema = |number: usize| match is_sharded {
-            false => format!("{name}$"),
-            true => {
+        let schema = |number: usize| {
+            if is_sharded {
                 let text = |bound: usize| match bound {
                     0 | 256 => String::new(),
                     bound => format!("{bound:02x}"),
                 };
                 format!("{name}${}_{}", text(bound(number)), text(bound(number + 1)))
+            } else {
+                format!("{name}$")
             }
         };
         let bounds: Vec<(Vec<u8>, Vec<u8>)> = (0..shards)

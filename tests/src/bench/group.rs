@@ -59,12 +59,11 @@ impl Group {
             let home = directory.join(format!("vitrail-{}", position + 1));
             fs::create_dir_all(&home)?;
             let configuration = home.join("coordinator.toml");
-            let security = match tls {
-                true => {
-                    let [certificate, key, ca] = pki::paths(&directory_of_pki, position);
-                    format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}")
-                }
-                false => "plaintext = true".to_owned(),
+            let security = if tls {
+                let [certificate, key, ca] = pki::paths(&directory_of_pki, position);
+                format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {ca:?}")
+            } else {
+                "plaintext = true".to_owned()
             };
             let text = format!(
                 "cluster = \"bench\"\nmember_id = {}\ndata_dir = \"{}\"\nlisten = \"{address}\"\nhttp_listen = \"{http}\"\n{security}\n[members]\n{list}",

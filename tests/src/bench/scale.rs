@@ -282,12 +282,13 @@ async fn told(admin: &mut AdminClient<Channel>) -> anyhow::Result<Vec<(usize, St
     let mut counts = BTreeMap::<String, usize>::new();
     for event in events.into_iter().filter_map(|view| view.event) {
         let words = event.message.split(' ');
-        let words = words.map(
-            |word| match word.contains(|letter: char| letter.is_ascii_digit()) {
-                true => "..",
-                false => word,
-            },
-        );
+        let words = words.map(|word| {
+            if word.contains(|letter: char| letter.is_ascii_digit()) {
+                ".."
+            } else {
+                word
+            }
+        });
         let message = words.collect::<Vec<_>>().join(" ");
         *counts
             .entry(format!("{}: {message}", event.kind))

@@ -174,9 +174,10 @@ async fn play_row(testbed: &mut Testbed, row: &Row) -> (ScenarioResult, bool) {
 }
 
 fn tell(row: &Row, swept_ms: u64, outcome: &PlayResult) {
-    let at = match row.swept.is_empty() {
-        true => String::new(),
-        false => format!(" after {swept_ms} ms"),
+    let at = if row.swept.is_empty() {
+        String::new()
+    } else {
+        format!(" after {swept_ms} ms")
     };
     println!(
         "{} {}{at}: gap {} ms, then {} ms, whole after {} ms, {} acknowledged, {} unknown",

@@ -196,9 +196,10 @@ impl<'a> RunningScenario<'a> {
             "nothing is written: {:#?}",
             writers.so_far().errors
         );
-        let sharded = match testbed.has_second_set() {
-            true => Some(Workload::start(testbed).await?),
-            false => None,
+        let sharded = if testbed.has_second_set() {
+            Some(Workload::start(testbed).await?)
+        } else {
+            None
         };
         writers.forget_gaps();
         Ok(Self {

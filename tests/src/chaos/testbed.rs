@@ -312,9 +312,10 @@ fn is_whole(set: &ReplicaSet) -> bool {
         let Some(report) = &tablet.report else {
             return false;
         };
-        match is_primary {
-            true => report.super_read_only == Some(false) && report.semi_sync_source == Some(true),
-            false => report.super_read_only == Some(true) && tablet.acker && report.follows(),
+        if is_primary {
+            report.super_read_only == Some(false) && report.semi_sync_source == Some(true)
+        } else {
+            report.super_read_only == Some(true) && tablet.acker && report.follows()
         }
     };
     set.serving

@@ -100,9 +100,10 @@ pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialRe
     );
     let ledger = writers.finish().await;
     data::check_tablets(&testbed.tablets(), KEYSPACE, &ledger).await?;
-    let phases = match fault.moves_primary() {
-        true => testbed.why().await?.phases(gap_end),
-        false => Vec::new(),
+    let phases = if fault.moves_primary() {
+        testbed.why().await?.phases(gap_end)
+    } else {
+        Vec::new()
     };
     Ok(TrialResult {
         gap,

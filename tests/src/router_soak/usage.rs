@@ -130,9 +130,10 @@ impl<'a> Usage<'a> {
     /// neither.
     pub async fn end(self) -> anyhow::Result<(Vec<UsageSample>, Vec<String>)> {
         let is_long = self.seen.len() >= LOOKS_MIN;
-        let rest = match is_long {
-            true => Some(self.rest().await?),
-            false => None,
+        let rest = if is_long {
+            Some(self.rest().await?)
+        } else {
+            None
         };
         let mut wrong = Vec::new();
         let mut lines = Vec::new();

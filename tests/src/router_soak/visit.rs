@@ -312,11 +312,12 @@ impl Guest {
         let asked = self.tag ^ self.random.between(0, 1 << 40);
         let text = format!("SELECT ?, {}", self.tag);
         let found: Vec<(u64, u64)> = self.conn.exec(text, (asked,)).await?;
-        match found[..] == [(asked, self.tag)] {
-            true => Ok(()),
-            false => Err(Trouble::Wrong(format!(
+        if found[..] == [(asked, self.tag)] {
+            Ok(())
+        } else {
+            Err(Trouble::Wrong(format!(
                 "{found:?} instead of {asked} and the tag"
-            ))),
+            )))
         }
     }
 
@@ -352,14 +353,16 @@ impl Guest {
     async fn read_variable(&mut self) -> VisitResult {
         self.did("user variable read");
         let found = self.number("SELECT @mine").await?;
-        let is_right = match self.own.variable {
-            true => found == Some(self.tag),
+        let is_right = if self.own.variable {
+            found == Some(self.tag)
+        } else {
             // The variable may have survived an error.
-            false => found.is_none_or(|found| found == self.tag),
+            found.is_none_or(|found| found == self.tag)
         };
-        match is_right {
-            true => Ok(()),
-            false => Err(Trouble::Wrong(format!("@mine is {found:?}"))),
+        if is_right {
+            Ok(())
+        } else {
+            Err(Trouble::Wrong(format!("@mine is {found:?}")))
         }
     }
 
@@ -503,26 +506,24 @@ impl Guest {
         .await?;
         let warnings: Vec<(String, u16, String)> = self.conn.query("SHOW WARNINGS").await?;
         let is_own = |warning: &(String, u16, String)| warning.2.contains(&value);
-        match warnings.len() == 1 && warnings.iter().all(is_own) {
-            true => Ok(()),
-            false => Err(Trouble::Wrong(format!("warnings {warnings:?}"))),
+        if warnings.len() == 1 && warnings.iter().all(is_own) {
+            Ok(())
+        } else {
+            Err(Trouble::Wrong(format!("warnings {warnings:?}")))
         }
     }
 
     async fn begin_anew(&mut self) -> VisitResult {
-        match self.random.chance(50) {
-            true => {
-                self.did("session reset");
-                self.conn.reset().await?;
-            }
-            false => {
-                self.did("user changed");
-                let who = ChangeUserOpts::new()
-                    .with_user(Some(self.login.user.clone()))
-                    .with_pass(Some(self.login.password.clone()))
-                    .with_db_name(Some(KEYSPACE.to_owned()));
-                self.conn.change_user(who).await?;
-            }
+        if self.random.chance(50) {
+            self.did("session reset");
+            self.conn.reset().await?;
+        } else {
+            self.did("user changed");
+            let who = ChangeUserOpts::new()
+                .with_user(Some(self.login.user.clone()))
+                .with_pass(Some(self.login.password.clone()))
+                .with_db_name(Some(KEYSPACE.to_owned()));
+            self.conn.change_user(who).await?;
         }
         self.own = Own::default();
         self.expect("SELECT @mine", None).await?;

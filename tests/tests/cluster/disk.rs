@@ -31,17 +31,19 @@ async fn spoil_disks(cluster: &mut LocalCluster) -> anyhow::Result<()> {
         let before = cluster.wait("two ackers", has_all_ackers).await?;
         let (alias, epoch) = primary(&before);
         let disk = cluster.disk(&alias)?;
-        match is_frozen {
-            true => disk.freeze()?,
-            false => disk.fill()?,
+        if is_frozen {
+            disk.freeze()?
+        } else {
+            disk.fill()?
         }
         let after = failed_over(cluster, epoch).await?;
         ensure!(primary(&after).0 != alias, "{after:#?}");
         more_writes(&writers).await?;
         let disk = cluster.disk(&alias)?;
-        match is_frozen {
-            true => disk.thaw()?,
-            false => disk.free()?,
+        if is_frozen {
+            disk.thaw()?
+        } else {
+            disk.free()?
         }
         more_writes(&writers).await?;
     }

@@ -88,12 +88,11 @@ async fn lose_a_host(cluster: &LocalCluster, is_alive: bool) -> anyhow::Result<(
     routers.retain(|router| !host.serves.ends_with(&format!(":{}", router.port)));
     let writers = writers_on(&routers).await?;
     let begun = Instant::now();
-    match is_alive {
-        true => signal(host.pid, Signal::SIGSTOP)?,
-        false => {
-            for pid in [host.pid, host.guard_pid, host.mysqld_pid] {
-                kill_now(pid)?;
-            }
+    if is_alive {
+        signal(host.pid, Signal::SIGSTOP)?
+    } else {
+        for pid in [host.pid, host.guard_pid, host.mysqld_pid] {
+            kill_now(pid)?;
         }
     }
     let left = |overview: &Overview| {

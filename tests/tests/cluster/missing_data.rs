@@ -41,9 +41,10 @@ async fn miss_data(cluster: &LocalCluster) -> anyhow::Result<()> {
         cluster.wait("word of the missing data", misses).await?;
         more_writes(&writers).await?;
         ensure!(!data.exists(), "{alias} has made other data");
-        match is_lost {
-            true => fs::write(home.join("data-given-up"), "")?,
-            false => fs::rename(&aside, &data)?,
+        if is_lost {
+            fs::write(home.join("data-given-up"), "")?
+        } else {
+            fs::rename(&aside, &data)?
         }
         cluster.heal().await?;
         ensure!(!home.join("data-given-up").exists(), "it holds for once");

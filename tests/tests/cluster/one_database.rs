@@ -241,9 +241,10 @@ async fn outcomes(session: &mut Conn, sql: &str) -> anyhow::Result<Outcomes> {
             let has_count = result.columns_ref().is_empty()
                 && !sql.starts_with("ALTER")
                 && !sql.starts_with("SET");
-            let (affected_rows, has_insert_id) = match has_count {
-                true => (result.affected_rows(), result.last_insert_id().is_some()),
-                false => (0, false),
+            let (affected_rows, has_insert_id) = if has_count {
+                (result.affected_rows(), result.last_insert_id().is_some())
+            } else {
+                (0, false)
             };
             let rows = result
                 .collect::<Row>()

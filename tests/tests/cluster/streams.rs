@@ -289,9 +289,10 @@ async fn write_with_xa(cluster: &LocalCluster, ledger: &mut Ledger) -> anyhow::R
         for statement in statements.replace("ROW", &row).split("; ") {
             admin.query_drop(statement).await?;
         }
-        match commits {
-            true => ledger.acknowledged.insert(id),
-            false => ledger.refused_ids.insert(id),
+        if commits {
+            ledger.acknowledged.insert(id)
+        } else {
+            ledger.refused_ids.insert(id)
         };
     }
     Ok(())

@@ -53,9 +53,10 @@ fn close(view: &View<'_>) -> NextStep {
     if claims::is_closed(view.observed) {
         // After a topology restore, a replica may be mistaken for the former primary. It must stop acknowledging too.
         let channel = server.channel.as_ref();
-        return match channel.is_some_and(|channel| channel.io != ThreadState::Off) {
-            true => view.attempt(Action::StopIoThread),
-            false => keep_applying(view, server).unwrap_or_else(NextStep::rest),
+        return if channel.is_some_and(|channel| channel.io != ThreadState::Off) {
+            view.attempt(Action::StopIoThread)
+        } else {
+            keep_applying(view, server).unwrap_or_else(NextStep::rest)
         };
     }
     let late = [Action::CutSessions, Action::CloseServer]

@@ -273,9 +273,10 @@ fn fetch_relay_log_again(view: &View<'_>, order: &Order<'_>, server: &Server) ->
     }
     // Failovers must not rely on this tablet until it has caught up.
     Some(
-        match view.persisted.replaced && view.memory.at_risk.is_none() {
-            true => view.attempt(Action::ResetReplication),
-            false => NextStep::record(Record::InDoubt),
+        if view.persisted.replaced && view.memory.at_risk.is_none() {
+            view.attempt(Action::ResetReplication)
+        } else {
+            NextStep::record(Record::InDoubt)
         },
     )
 }

@@ -396,13 +396,14 @@ pub fn unenforced_keys(facts: &TableFacts, entry: &CompiledTable, keys: &Keys) -
             key.name,
             primary.columns.join(", ")
         );
-        match key.is_plain {
-            true => format!(
+        if key.is_plain {
+            format!(
                 "{head}. To enforce it, run while the table is empty: ALTER VSCHEMA ON {table} ADD VINDEX {table}_{}({}) USING consistent_lookup_unique",
                 key.columns.join("_"),
                 key.columns.join(", ")
-            ),
-            false => head,
+            )
+        } else {
+            head
         }
     };
     unenforced.map(warning).collect()

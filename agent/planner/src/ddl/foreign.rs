@@ -63,11 +63,12 @@ fn judge(
         // refuses the child.
         return Ok(());
     };
-    match share_shard(columns, child, parent) {
-        true => Ok(()),
-        false => Err(
+    if share_shard(columns, child, parent) {
+        Ok(())
+    } else {
+        Err(
             "parent and child row may be in different shards; shard both tables by the key's columns with the same vindex, or make the parent a reference table",
-        ),
+        )
     }
 }
 

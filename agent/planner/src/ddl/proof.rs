@@ -57,12 +57,13 @@ impl Proof<'_> {
     ) -> Vec<u8> {
         let item = |name: &String| {
             let column = quoted(name.as_bytes());
-            match facts
+            if facts
                 .column(name)
                 .is_some_and(|it| !it.collation.is_empty())
             {
-                true => [b"CAST(CONVERT(", &column[..], b" USING utf8mb4) AS BINARY)"].concat(),
-                false => column,
+                [b"CAST(CONVERT(", &column[..], b" USING utf8mb4) AS BINARY)"].concat()
+            } else {
+                column
             }
         };
         let items: Vec<_> = vindex.columns.iter().map(item).collect();

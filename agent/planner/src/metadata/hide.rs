@@ -48,9 +48,10 @@ impl Rewriter<'_> {
     /// The WHERE condition that hides the other shards' rows in this table.
     fn condition(&self, id: TableId) -> Option<String> {
         let listed = self.replaced(id)?;
-        let hidden = match listed.is_of_file {
-            true => self.place.hidden_list(file_name),
-            false => self.place.hidden_list(str::to_owned),
+        let hidden = if listed.is_of_file {
+            self.place.hidden_list(file_name)
+        } else {
+            self.place.hidden_list(str::to_owned)
         };
         Some(format!("{} NOT IN {hidden}", listed.owner))
     }
@@ -105,13 +106,12 @@ impl Rewriter<'_> {
             Some(alias) => [&quoted(&alias)[..], b".", last.of(self.sql)].concat(),
             None => self.tree.span(id).of(self.sql).to_vec(),
         };
-        let changed = match wanted == WantedName::Keyspace && self.names_schema(id, 0) {
-            true => {
-                let text = String::from_utf8_lossy(&text);
-                let (schema, keyspace) = (literal(self.place.schema), literal(self.place.keyspace));
-                format!("IF({text} = {schema}, {keyspace}, {text})").into_bytes()
-            }
-            false => text,
+        let changed = if wanted == WantedName::Keyspace && self.names_schema(id, 0) {
+            let text = String::from_utf8_lossy(&text);
+            let (schema, keyspace) = (literal(self.place.schema), literal(self.place.keyspace));
+            format!("IF({text} = {schema}, {keyspace}, {text})").into_bytes()
+        } else {
+            text
         };
         let span = self.tree.span(id);
         if changed != span.of(self.sql) {

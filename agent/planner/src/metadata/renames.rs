@@ -45,9 +45,10 @@ impl Renames {
             at += next;
             let rest = &field[at..];
             let mut names = self.names.iter();
-            let found = match rest.starts_with(&self.lead) {
-                true => names.find(|(name, _)| begins_with(rest, name)),
-                false => None,
+            let found = if rest.starts_with(&self.lead) {
+                names.find(|(name, _)| begins_with(rest, name))
+            } else {
+                None
             };
             match found {
                 Some((name, with)) => {

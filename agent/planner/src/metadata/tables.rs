@@ -108,9 +108,12 @@ impl Columns for SchemaColumns {
 
 /// A schema's name in MySQL's file name encoding.
 pub fn file_name(schema: &str) -> String {
-    let character = |it: char| match it.is_ascii_alphanumeric() || it == '_' {
-        true => it.to_string(),
-        false => format!("@{:04x}", u32::from(it)),
+    let character = |it: char| {
+        if it.is_ascii_alphanumeric() || it == '_' {
+            it.to_string()
+        } else {
+            format!("@{:04x}", u32::from(it))
+        }
     };
     schema.chars().map(character).collect()
 }

@@ -109,9 +109,10 @@ pub trait Catalog {
     /// Sets the statement's memory reservation to `bytes`, replacing the previous one. Fails above the limit.
     fn hold_memory(&self, bytes: usize) -> Result<(), Refusal> {
         let limit_mib = MEMORY_BYTES_MAX >> 20;
-        match bytes <= MEMORY_BYTES_MAX {
-            true => Ok(()),
-            false => Err(Refusal::TooLarge { limit_mib }),
+        if bytes <= MEMORY_BYTES_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::TooLarge { limit_mib })
         }
     }
 

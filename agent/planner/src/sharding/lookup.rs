@@ -72,9 +72,12 @@ pub fn shards(
     let mut shards: Vec<usize> = rows
         .iter()
         .filter_map(|row| id(statement, lookup, row.first()?))
-        .flat_map(|id| match is_any_shard(&id) {
-            true => used.shards.clone(),
-            false => owners(used, Destination::One(id)),
+        .flat_map(|id| {
+            if is_any_shard(&id) {
+                used.shards.clone()
+            } else {
+                owners(used, Destination::One(id))
+            }
         })
         .collect();
     shards.sort_unstable();
@@ -174,9 +177,10 @@ pub fn ask<'a>(
     });
     items.push(id_item(lookup));
     let query = Query::new(sql, items);
-    match is_apart {
-        true => statement.questions.lookup_rows(query),
-        false => statement.questions.rows(query),
+    if is_apart {
+        statement.questions.lookup_rows(query)
+    } else {
+        statement.questions.rows(query)
     }
 }
 
@@ -201,12 +205,13 @@ pub fn id(statement: &Statement<'_>, lookup: &Lookup, literal: &[u8]) -> Option<
 }
 
 fn id_of_literal(options: &LexOptions, lookup: &Lookup, literal: &[u8]) -> Option<KeyspaceId> {
-    let kind = match lookup.holds_numbers {
-        true => ColumnKind::Integer {
+    let kind = if lookup.holds_numbers {
+        ColumnKind::Integer {
             min: 0,
             max: i128::from(u64::MAX),
-        },
-        false => ColumnKind::Binary,
+        }
+    } else {
+        ColumnKind::Binary
     };
     lookup.id(stored_literal(literal, options, kind).value()?)
 }
@@ -223,12 +228,13 @@ pub fn entry(
     };
     let is_null = |it: &&[u8]| it.eq_ignore_ascii_case(b"NULL");
     if let Some(place) = values.iter().position(is_null) {
-        return match lookup.ignore_nulls {
-            true => Ok(None),
-            false => Err(Refusal::NullLookup {
+        return if lookup.ignore_nulls {
+            Ok(None)
+        } else {
+            Err(Refusal::NullLookup {
                 column: vindex.columns.get(place).cloned().unwrap_or_default(),
                 vindex: vindex.name.clone(),
-            }),
+            })
         };
     }
     let mut entry: Entry = values.iter().map(|it| it.to_vec()).collect();

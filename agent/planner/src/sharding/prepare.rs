@@ -46,8 +46,9 @@ fn in_first_shard(statement: &Statement<'_>, all: &mut [RoutedTable<'_>]) -> Pas
     }
     let changed = table::changed(statement, all).next();
     let target = changed.map_or_else(|| Target::of(all), |it| Target::at(&it.keyspace, 0));
-    planned(match all.is_empty() {
-        true => Route::Anywhere,
-        false => Route::One(in_place::part(statement, target, all)?),
+    planned(if all.is_empty() {
+        Route::Anywhere
+    } else {
+        Route::One(in_place::part(statement, target, all)?)
     })
 }

@@ -132,12 +132,13 @@ impl Rules {
     ) -> Vec<&TableName> {
         let is_near = |word: &[u8], name: &[u8]| {
             word != name
-                && match word.is_ascii() {
-                    true => word.eq_ignore_ascii_case(name),
-                    false => NameCase::Insensitive.same(
+                && if word.is_ascii() {
+                    word.eq_ignore_ascii_case(name)
+                } else {
+                    NameCase::Insensitive.same(
                         &String::from_utf8_lossy(word),
                         &String::from_utf8_lossy(name),
-                    ),
+                    )
                 }
         };
         let words = Lexer::new(sql, options).filter(|it| it.kind.is_name());

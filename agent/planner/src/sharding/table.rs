@@ -145,9 +145,10 @@ pub fn unknown(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> Option<Que
             return Some(Question::Columns { keyspace, table });
         };
         let known = catalog.details(keyspace, &it.name);
-        let lacks_details = match it.is_view(statement) {
-            true => known.is_none_or(|it| it.view.is_none()),
-            false => it.is_unlisted() && !columns.is_empty() && known.is_none(),
+        let lacks_details = if it.is_view(statement) {
+            known.is_none_or(|it| it.view.is_none())
+        } else {
+            it.is_unlisted() && !columns.is_empty() && known.is_none()
         };
         // Whether a view stays unexpanded depends on whether its base table is also a view.
         let base = known.and_then(|it| it.view.as_ref()?.only_table.as_ref());

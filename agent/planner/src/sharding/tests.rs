@@ -124,12 +124,13 @@ fn show(plan: &Plan) -> String {
                 )
             }
             Route::Ask(Question::Rows(query) | Question::Attempt(query)) => {
-                match query.parts.is_empty() {
-                    true => format!("asks {}\n", String::from_utf8_lossy(&query.sql)),
-                    false => format!(
+                if query.parts.is_empty() {
+                    format!("asks {}\n", String::from_utf8_lossy(&query.sql))
+                } else {
+                    format!(
                         "asks\n{}",
                         query.parts.iter().map(show_part).collect::<String>()
-                    ),
+                    )
                 }
             }
             other => format!("{other:?}\n"),

@@ -129,9 +129,10 @@ fn directives_are_parsed_from_comments_after_the_first_word() {
             .lines()
             .filter(|line| !default.lines().any(|it| it == *line));
         let set: Vec<_> = set.map(str::trim).collect();
-        match set.is_empty() {
-            true => "none".to_owned(),
-            false => set.join(" "),
+        if set.is_empty() {
+            "none".to_owned()
+        } else {
+            set.join(" ")
         }
     });
 }

@@ -73,9 +73,10 @@ fn is_closed(sql: &[u8], value: Span, options: &LexOptions) -> bool {
 
 /// Writes `value` plus the `READ_BY` variables that it lacks. MySQL rejects a list with duplicates.
 fn put_choice(out: &mut Vec<u8>, value: &[u8]) {
-    let value = match value.eq_ignore_ascii_case(b"default") {
-        true => &b"@@GLOBAL.session_track_system_variables"[..],
-        false => value,
+    let value = if value.eq_ignore_ascii_case(b"default") {
+        &b"@@GLOBAL.session_track_system_variables"[..]
+    } else {
+        value
     };
     out.extend_from_slice(b"(SELECT CONCAT_WS(',',v");
     for name in READ_BY {

@@ -44,9 +44,10 @@ pub fn role_for(state: &State, request: &Request, declared: Role, at_primary: bo
                 Some(lease) => !lease.place.is_primary(),
                 None => state.was_at_replica && meant(state, request).1.intersects(Traits::COUNTS),
             };
-            match at_replica {
-                true => Role::Replica,
-                false => Role::Primary,
+            if at_replica {
+                Role::Replica
+            } else {
+                Role::Primary
             }
         }
         Role::Split if may_leave_primary(state, request) => Role::Replica,

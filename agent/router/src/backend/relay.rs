@@ -353,9 +353,10 @@ impl Relay<'_, '_> {
 
     /// The error with the shard's schema replaced by the keyspace name, or with advice about DEFINER appended.
     fn renamed(&self, error: &ErrPacket<'_>) -> Option<Vec<u8>> {
-        let message = match refuses_definer(error) {
-            true => [error.message, DEFINER_ADVICE].concat(),
-            false => self.names?.renames.apply(error.message)?,
+        let message = if refuses_definer(error) {
+            [error.message, DEFINER_ADVICE].concat()
+        } else {
+            self.names?.renames.apply(error.message)?
         };
         let mut payload = Vec::new();
         ErrPacket {
@@ -380,9 +381,10 @@ impl Relay<'_, '_> {
     /// Rejects a server's request for a local file unless the client sent LOAD DATA LOCAL and allows it.
     fn check_upload(&self) -> Result<(), Malformed> {
         let is_able = self.state.has_capability(Capabilities::LOCAL_FILES);
-        match self.uploads && is_able {
-            true => Ok(()),
-            false => Err(Malformed("unexpected request for a LOCAL INFILE file")),
+        if self.uploads && is_able {
+            Ok(())
+        } else {
+            Err(Malformed("unexpected request for a LOCAL INFILE file"))
         }
     }
 
@@ -412,12 +414,13 @@ impl Relay<'_, '_> {
             if scanner.is_done() {
                 client.begin_answer();
                 let sequence = scanner.reply_sequence();
-                return match is_lost {
-                    false => Ok(sequence),
-                    true => Err(Relayed::Lost {
+                return if is_lost {
+                    Err(Relayed::Lost {
                         sent_any: true,
                         boundary: Some(sequence),
-                    }),
+                    })
+                } else {
+                    Ok(sequence)
                 };
             }
             tokio::select! {
@@ -459,9 +462,10 @@ impl Relay<'_, '_> {
     }
 
     async fn fill_watching(&mut self, sent_any: bool) -> Woken {
-        let grace = match sent_any {
-            true => REPLACED_GRACE,
-            false => REPLACED_BEGIN_GRACE,
+        let grace = if sent_any {
+            REPLACED_GRACE
+        } else {
+            REPLACED_BEGIN_GRACE
         };
         let is_ending = self.connection.killing.is_some();
         tokio::select! {
@@ -493,9 +497,10 @@ pub async fn ended(process: &Process) {
 
 /// Returns once the server at `place` has been replaced for `grace`. If it regains its role, the wait restarts.
 async fn replaced(worker: &Worker, place: &ServerPlace, grace: Duration) {
-    let grace = match place.is_primary() {
-        true => grace,
-        false => grace.max(REPLICA_GRACE),
+    let grace = if place.is_primary() {
+        grace
+    } else {
+        grace.max(REPLICA_GRACE)
     };
     let mut changes = worker.topology.subscribe();
     loop {
@@ -530,9 +535,10 @@ pub async fn given_up(worker: &Worker, place: &ServerPlace) {
 /// or did not ask for.
 fn told(ok: &OkPacket<'_>, ends_rows: bool, state: &State) -> Option<Vec<u8>> {
     let client = state.common.capabilities;
-    let kept = match client.contains(Capabilities::SESSION_TRACK) {
-        true => session_track::wanted(ok.session_state, |change| state.wants(change))?,
-        false => Vec::new(),
+    let kept = if client.contains(Capabilities::SESSION_TRACK) {
+        session_track::wanted(ok.session_state, |change| state.wants(change))?
+    } else {
+        Vec::new()
     };
     let ok = OkPacket {
         session_state: &kept,

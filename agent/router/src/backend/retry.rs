@@ -40,9 +40,10 @@ impl Retries {
     /// Records a lost attempt, and returns whether it is the second of its kind. A statement that crashes or hangs one
     /// server could otherwise do so to all of them.
     pub fn was_so_before(&mut self, has_ended: bool) -> bool {
-        let before = match has_ended {
-            true => &mut self.was_lost,
-            false => &mut self.was_given_up,
+        let before = if has_ended {
+            &mut self.was_lost
+        } else {
+            &mut self.was_given_up
         };
         std::mem::replace(before, true)
     }

@@ -116,9 +116,10 @@ impl Inspector<'_> {
             lookup.keyspace().unwrap_or(self.keyspace().name),
         )?;
         let name = text(&quoted(column.name.as_bytes()));
-        let (shown, introducer) = match column.collation.is_empty() {
-            true => (name.clone(), "_binary"),
-            false => (format!("CONVERT({name} USING utf8mb4)"), "_utf8mb4"),
+        let (shown, introducer) = if column.collation.is_empty() {
+            (name.clone(), "_binary")
+        } else {
+            (format!("CONVERT({name} USING utf8mb4)"), "_utf8mb4")
         };
         for shard in facts
             .filled_shards

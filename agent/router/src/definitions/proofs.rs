@@ -134,9 +134,10 @@ impl Inspector<'_> {
                 primary.unwrap_or_default(),
             )
             .await?;
-        Ok(match vindex.is_owned && !lookup.is_of_loose_text {
-            true => found == wanted,
-            false => found.0 >= wanted.0,
+        Ok(if vindex.is_owned && !lookup.is_of_loose_text {
+            found == wanted
+        } else {
+            found.0 >= wanted.0
         })
     }
 

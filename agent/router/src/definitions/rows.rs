@@ -151,9 +151,10 @@ impl Inspector<'_> {
                 )
             });
             let has_all = together.len() == shards.len();
-            let rest = match has_all {
-                true => "GROUP BY h HAVING COUNT(*) > 1 LIMIT 1".to_owned(),
-                false => format!("LIMIT {}", HASHES_MAX + 1 - seen.len()),
+            let rest = if has_all {
+                "GROUP BY h HAVING COUNT(*) > 1 LIMIT 1".to_owned()
+            } else {
+                format!("LIMIT {}", HASHES_MAX + 1 - seen.len())
             };
             let sql = format!(
                 "SELECT /*+ MAX_EXECUTION_TIME({}) */ h FROM ({}) AS t WHERE h IS NOT NULL {rest}",

@@ -70,9 +70,10 @@ impl Context {
             || directives.is_some_and(|it| it.allow_scatter);
         // Fetched rows are sent inside one statement, so no directive can lift the packet size limit.
         let (usual, packet) = (shared.shipped_bytes_max, shared.packet_length_max);
-        catalog.shipped_bytes_max = match directives.is_some_and(|it| it.ignore_max_memory_rows) {
-            true => usual.max(packet),
-            false => usual,
+        catalog.shipped_bytes_max = if directives.is_some_and(|it| it.ignore_max_memory_rows) {
+            usual.max(packet)
+        } else {
+            usual
         };
     }
 

@@ -96,11 +96,11 @@ impl ConsistentSnapshot<'_, '_> {
         let mut targets = replica_sets(catalog);
         let needs_gates = self.needs_gates(&targets);
         targets.retain(|it| needs_gates || is_open(&self.executor.worker.topology.load(), &it.1));
-        let mut first = match needs_gates {
-            true => self
-                .executor
-                .here(without_snapshot(begin, &self.executor.state.common.lex)),
-            false => self.executor.here(begin),
+        let mut first = if needs_gates {
+            self.executor
+                .here(without_snapshot(begin, &self.executor.state.common.lex))
+        } else {
+            self.executor.here(begin)
         };
         if !self.executor.state.is_bound() {
             first.target = targets.first().map(|it| it.1.clone());

@@ -184,13 +184,14 @@ impl Merge<'_> {
     fn take_head(&mut self, mut head: Vec<Vec<u8>>) -> Result<(), RouterError> {
         if !self.head.is_empty() {
             let widths = |head: &[Vec<u8>]| head.iter().map(|it| width(it)).collect::<Vec<_>>();
-            return match head[0] == self.head[0]
+            return if head[0] == self.head[0]
                 && (!self.is_binary || widths(&head) == widths(&self.head))
             {
-                true => Ok(()),
-                false => Err(refusal(
+                Ok(())
+            } else {
+                Err(refusal(
                     "a table whose columns differ between replica sets; finish its ALTER TABLE",
-                )),
+                ))
             };
         }
         self.head.clone_from(&head);

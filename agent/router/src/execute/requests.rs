@@ -101,9 +101,10 @@ impl Executor<'_> {
         statement: &ServerStatement,
     ) -> Result<(Summary, Vec<u8>), Failure> {
         let mut request = self.request_for(statement)?;
-        let kind = match request.is_read_only {
-            true => QueryKind::read,
-            false => QueryKind::write,
+        let kind = if request.is_read_only {
+            QueryKind::read
+        } else {
+            QueryKind::write
         };
         self.run_kept(&mut request, kind).await
     }

@@ -363,18 +363,20 @@ impl Executor<'_> {
                 named.or_else(|| self.state.lease_target().filter(|_| self.state.pins.state))
             }
         };
-        let sql = match self.transaction.reads_uncommitted() {
-            true => with_hint(sql, SHORT_LOCK_WAIT),
-            false => sql,
+        let sql = if self.transaction.reads_uncommitted() {
+            with_hint(sql, SHORT_LOCK_WAIT)
+        } else {
+            sql
         };
         Ok(ServerStatement { target, sql })
     }
 
     /// Runs a query and sends its rows to `feed`. An error from the server becomes a `Failure`.
     async fn run_into(&mut self, mut request: Request, mut feed: Feed) -> Result<Summary, Failure> {
-        let kind = match request.is_read_only {
-            true => QueryKind::read,
-            false => QueryKind::write,
+        let kind = if request.is_read_only {
+            QueryKind::read
+        } else {
+            QueryKind::write
         };
         let result = self.run(&mut request, kind, Goal::Stream(&mut feed)).await;
         match (result, feed.error.take()) {
@@ -391,9 +393,10 @@ impl Executor<'_> {
         let Some(part) = part.filter(|_| self.context.steps.is_some()) else {
             return;
         };
-        let kind = match sql.starts_with(b"EXPLAIN") {
-            true => "estimate",
-            false => "query",
+        let kind = if sql.starts_with(b"EXPLAIN") {
+            "estimate"
+        } else {
+            "query"
         };
         let sent = Part::new(part.set, part.schema.clone(), sql);
         self.note_step(kind, &sent, rows, started.elapsed());

@@ -44,9 +44,10 @@ impl Executor<'_> {
             None => self.state.lease_target(),
         };
         let isolation = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
-        let begin = match self.context.only_reads {
-            true => "START TRANSACTION READ ONLY",
-            false => "START TRANSACTION",
+        let begin = if self.context.only_reads {
+            "START TRANSACTION READ ONLY"
+        } else {
+            "START TRANSACTION"
         };
         let isolation = (self.context.only_reads
             && !self.transaction.has_default_isolation(self.state))

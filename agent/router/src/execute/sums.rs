@@ -14,9 +14,12 @@ pub(super) fn add(sum: &mut TextResult, more: TextResult, is_copy: impl Fn(&Vec<
     let at = |name: &[u8]| sum.columns.iter().position(|it| it.name == name);
     let are_messages = at(b"Msg_text").is_some();
     for row in more.rows {
-        let is_same = |it: &&mut Vec<Cell>| match are_messages {
-            true => **it == row,
-            false => it.first() == row.first(),
+        let is_same = |it: &&mut Vec<Cell>| {
+            if are_messages {
+                **it == row
+            } else {
+                it.first() == row.first()
+            }
         };
         let Some(known) = sum.rows.iter_mut().find(is_same) else {
             sum.rows.push(row);

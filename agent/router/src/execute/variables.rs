@@ -63,10 +63,11 @@ pub fn check_assignments(
         .parts_mut()
         .into_iter()
         .filter(|it| Some(it.set) != catalog.variables_set);
-    match elsewhere.any(|it| it.text.bytes.windows(2).any(|it| it == b":=")) {
-        true => Err(Refusal::Construct(
+    if elsewhere.any(|it| it.text.bytes.windows(2).any(|it| it == b":=")) {
+        Err(Refusal::Construct(
             "assigning a user variable in a write to another replica set; number rows with ROW_NUMBER(), or SET the variable first".to_owned(),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -31,9 +31,10 @@ impl Executor<'_> {
         );
         let write =
             async |this: &mut Self| this.run_atomically(&steps, plan.new_ids.as_ref()).await;
-        match plan.reads_clock && !is_single {
-            true => self.at_one_time(write).await,
-            false => write(self).await,
+        if plan.reads_clock && !is_single {
+            self.at_one_time(write).await
+        } else {
+            write(self).await
         }
     }
 

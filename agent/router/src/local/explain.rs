@@ -71,9 +71,10 @@ fn facts(worker: &Worker, state: &mut State, analysis: Analysis) -> Facts {
     if let Some(written) = written
         && !wait.is_zero()
     {
-        let then = match may_go_to_primary(state, &request) {
-            true => "the primary answers",
-            false => "error 9011",
+        let then = if may_go_to_primary(state, &request) {
+            "the primary answers"
+        } else {
+            "error 9011"
         };
         let (written, limit_ms) = (written.text(), wait.as_millis());
         facts.push((
@@ -89,9 +90,10 @@ fn facts(worker: &Worker, state: &mut State, analysis: Analysis) -> Facts {
 }
 
 fn target(declared: Role, role: Role) -> String {
-    match declared == role {
-        true => role.name().to_owned(),
-        false => format!("{} (of {})", role.name(), declared.name()),
+    if declared == role {
+        role.name().to_owned()
+    } else {
+        format!("{} (of {})", role.name(), declared.name())
     }
 }
 

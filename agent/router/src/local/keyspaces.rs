@@ -103,9 +103,10 @@ impl KeyspaceEditor<'_> {
         let both = home.zip(self.state.known_user());
         let (home, user) = both.ok_or(RouterError::Unsupported(refusal))?;
         let held = user.rights_everywhere();
-        match held.ddl || held.admin {
-            true => Ok(home),
-            false => Err(rights::denied(user, name)),
+        if held.ddl || held.admin {
+            Ok(home)
+        } else {
+            Err(rights::denied(user, name))
         }
     }
 

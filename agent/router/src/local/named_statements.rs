@@ -163,9 +163,10 @@ impl NamedStatements<'_, '_> {
         let values = values_of(self.executor, &variables, bytes_max).await?;
         let (mut bound, mut at) = (Vec::new(), 0);
         for (place, value) in places.iter().zip(values) {
-            let (head, tail): (&[u8], &[u8]) = match is_sort_key(&sql[..place.start], &options) {
-                true => (b" COALESCE(", b")"),
-                false => (b" ", b" "),
+            let (head, tail): (&[u8], &[u8]) = if is_sort_key(&sql[..place.start], &options) {
+                (b" COALESCE(", b")")
+            } else {
+                (b" ", b" ")
             };
             bound.extend([&sql[at..place.start], head, &value, tail].concat());
             at = place.end;

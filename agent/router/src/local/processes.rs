@@ -27,9 +27,10 @@ pub struct Processes<'a> {
 
 impl Processes<'_> {
     pub async fn kill_by_text(self, kill: vt_sql::Kill) -> Result<LocalReply, RouterError> {
-        let what = match kill.connection {
-            true => Kill::Connection,
-            false => Kill::Query,
+        let what = if kill.connection {
+            Kill::Connection
+        } else {
+            Kill::Query
         };
         let id = kill.id.ok_or(RouterError::KillExpression)?;
         self.kill(what, id).await
@@ -53,9 +54,10 @@ impl Processes<'_> {
             Some(process) if !self.may_see(&process) => Err(RouterError::KillDenied(id)),
             Some(process) => {
                 process.kill(what);
-                match process.id == self.state.process.id {
-                    true => Err(RouterError::Interrupted),
-                    false => Ok(()),
+                if process.id == self.state.process.id {
+                    Err(RouterError::Interrupted)
+                } else {
+                    Ok(())
                 }
             }
         }

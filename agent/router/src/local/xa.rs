@@ -131,9 +131,10 @@ impl PreparedTransactions<'_> {
         };
         let sql = select_owners(&keys);
         let rows = self.owners(&sql, "READ-UNCOMMITTED").await?;
-        let committed = match rows.iter().all(|it| it.allows(user)) {
-            true => Vec::new(),
-            false => self.owners(&sql, "READ-COMMITTED").await?,
+        let committed = if rows.iter().all(|it| it.allows(user)) {
+            Vec::new()
+        } else {
+            self.owners(&sql, "READ-COMMITTED").await?
         };
         keys.retain(|it| !it.is_open_to(user, &rows, &committed));
         Ok(keys)

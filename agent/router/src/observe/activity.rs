@@ -138,9 +138,10 @@ impl Watcher {
         let rows_max = ROWS_MAX.min(wanted.rows_max as usize);
         if rows_max > 0 {
             let start = (self.started, BTreeMap::new());
-            let (since, before) = match wanted.since_start {
-                true => &start,
-                false => &windows.statements.older,
+            let (since, before) = if wanted.since_start {
+                &start
+            } else {
+                &windows.statements.older
             };
             inspection.statements = statements(all(), before, *since);
             inspection.statements.truncate(rows_max);

@@ -19,9 +19,10 @@ const ROWS_MAX: usize = 1_000;
 /// A session as SHOW PROCESSLIST shows it.
 pub fn row(process: &Process, full: bool) -> SessionRow {
     let activity = process.activity();
-    let length_max = match full {
-        true => activity.text.len(),
-        false => SHORT_TEXT_LENGTH_MAX.min(activity.text.len()),
+    let length_max = if full {
+        activity.text.len()
+    } else {
+        SHORT_TEXT_LENGTH_MAX.min(activity.text.len())
     };
     SessionRow {
         id: process.id,
@@ -56,9 +57,10 @@ pub fn answer(list: &Processlist, question: &AgentRequest) -> AgentAnswer {
         }
         Some(What::Find(wanted)) => told(list.find(wanted.session), may_see, |_| {}),
         Some(What::End(wanted)) => {
-            let what = match wanted.connection {
-                true => Kill::Connection,
-                false => Kill::Query,
+            let what = if wanted.connection {
+                Kill::Connection
+            } else {
+                Kill::Query
             };
             told(list.find(wanted.session), may_see, |process| {
                 process.kill(what);

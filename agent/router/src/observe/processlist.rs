@@ -332,9 +332,10 @@ impl Process {
         std::future::poll_fn(move |context| {
             // Registered first, so that no change in between is missed.
             self.waker.register(context.waker());
-            match holds() {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            if holds() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
         })
     }

@@ -62,9 +62,10 @@ pub struct Recorder {
 impl Recorded {
     pub fn add(&mut self, sql: &[u8], options: LexOptions) {
         self.bytes += sql.len() + OVERHEAD;
-        match self.bytes > TRANSACTION_BYTES_MAX {
-            true => self.statements.clear(),
-            false => self.statements.push((sql.to_vec(), options)),
+        if self.bytes > TRANSACTION_BYTES_MAX {
+            self.statements.clear()
+        } else {
+            self.statements.push((sql.to_vec(), options))
         }
     }
 

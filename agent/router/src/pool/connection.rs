@@ -363,9 +363,10 @@ async fn read_packet(channel: &mut Channel, sequence: u8) -> Result<Vec<u8>, Con
             channel.consume(whole.wire_length);
             // An error packet that a server sends instead of its greeting may have any sequence id.
             let is_refusal = payload.first() == Some(&0xFF);
-            return match whole.first_sequence == sequence || is_refusal {
-                true => Ok(payload),
-                false => Err(of_others()),
+            return if whole.first_sequence == sequence || is_refusal {
+                Ok(payload)
+            } else {
+                Err(of_others())
             };
         }
         if channel.fill().await? == 0 {

@@ -74,9 +74,12 @@ fn asked<'a>(
         let name = keyspace.name.as_str();
         let is_shard = !includes(name);
         let shards = keyspace.shards.iter().enumerate();
-        let meant = shards.filter(|(index, shard)| match is_shard {
-            true => !hides_shards && includes(&shard.schema),
-            false => *index == 0 && chosen != Some(name),
+        let meant = shards.filter(|(index, shard)| {
+            if is_shard {
+                !hides_shards && includes(&shard.schema)
+            } else {
+                *index == 0 && chosen != Some(name)
+            }
         });
         all.extend(
             meant

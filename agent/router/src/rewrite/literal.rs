@@ -43,9 +43,10 @@ impl Writer<'_> {
     }
 
     fn bytes(&self, bytes: &[u8]) -> Vec<u8> {
-        match bytes.len() > HEX_LENGTH_MAX && self.options.charset.is_ascii_safe() {
-            true => [b"_binary", &self.text(bytes)[..]].concat(),
-            false => string("binary", bytes).into_bytes(),
+        if bytes.len() > HEX_LENGTH_MAX && self.options.charset.is_ascii_safe() {
+            [b"_binary", &self.text(bytes)[..]].concat()
+        } else {
+            string("binary", bytes).into_bytes()
         }
     }
 

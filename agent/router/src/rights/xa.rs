@@ -52,9 +52,10 @@ impl Key {
     #[must_use]
     pub fn of_row([format, global, branch, data]: [&[u8]; 4]) -> Option<Self> {
         let length = |field| usize::try_from(format_id(field)?).ok();
-        let data = match data.len() == length(global)? + length(branch)? {
-            true => data.to_vec(),
-            false => digits_value(data)?,
+        let data = if data.len() == length(global)? + length(branch)? {
+            data.to_vec()
+        } else {
+            digits_value(data)?
         };
         let (global, branch) = data.split_at_checked(length(global)?)?;
         Some(Self::of(&PreparedTransaction {

@@ -312,9 +312,10 @@ impl AuditTrail {
             "Init DB" | "Field List" => name(&self.kept),
             _ => shown(&self.kept, &state.common.lex),
         };
-        match self.is_cut && !text.ends_with("...") {
-            true => text + "...",
-            false => text,
+        if self.is_cut && !text.ends_with("...") {
+            text + "..."
+        } else {
+            text
         }
     }
 

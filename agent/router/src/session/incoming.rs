@@ -48,9 +48,10 @@ impl Incoming {
         self.wire.clear();
         put_packet(&mut self.wire, 0, &payload);
         self.joined = None;
-        match payload.len() < packet::PAYLOAD_LENGTH_MAX {
-            true => give_back(payload),
-            false => self.joined = Some(payload),
+        if payload.len() < packet::PAYLOAD_LENGTH_MAX {
+            give_back(payload)
+        } else {
+            self.joined = Some(payload)
         }
     }
 

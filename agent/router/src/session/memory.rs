@@ -46,9 +46,10 @@ impl MemoryCharge {
     /// Charges `bytes`, on top of what prepared statements keep, while the command runs. Fails if over budget.
     pub(super) fn hold_besides(&mut self, state: &State, bytes: usize) -> Result<(), RouterError> {
         self.recounts = true;
-        match self.share.hold(kept(state) + bytes) {
-            true => Ok(()),
-            false => Err(self.memory_exhausted()),
+        if self.share.hold(kept(state) + bytes) {
+            Ok(())
+        } else {
+            Err(self.memory_exhausted())
         }
     }
 

@@ -202,9 +202,10 @@ impl Session {
     /// it. In a multi-statement query the value is not known beforehand, so only administrators may do that.
     async fn check_variable(&mut self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         if analysis.first.rest.is_some() {
-            return match self.state.is_administrator() {
-                true => Ok(()),
-                false => Err(RouterError::VariableAmongSeveral),
+            return if self.state.is_administrator() {
+                Ok(())
+            } else {
+                Err(RouterError::VariableAmongSeveral)
             };
         }
         let Some(Source::Variable(name)) = source(&analysis.first, sql, &self.state.common.lex)

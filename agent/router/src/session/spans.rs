@@ -64,12 +64,11 @@ pub(super) fn trace_execution(
     };
     let wire = &mut request.wire;
     // With long data, it is not known which values the packet contains.
-    let named = match is_single(wire) && statement.long_data.is_empty() {
-        true => {
-            let (count, types) = (statement.parameters, &statement.types);
-            Named::by_execution(wire, count, types, state.common.capabilities)
-        }
-        false => Named::default(),
+    let named = if is_single(wire) && statement.long_data.is_empty() {
+        let (count, types) = (statement.parameters, &statement.types);
+        Named::by_execution(wire, count, types, state.common.capabilities)
+    } else {
+        Named::default()
     };
     request.span = sampler.begin(named.parent().or(parent));
     if let Some(span) = &request.span

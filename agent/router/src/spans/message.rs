@@ -70,9 +70,10 @@ fn sent(span: &Span) -> Sent {
         span_id: span.own.span_id.to_vec(),
         parent_span_id: span.parent.map(Vec::from).unwrap_or_default(),
         flags: SAMPLED | KNOWS_REMOTE | remote,
-        name: match summary.is_empty() {
-            true => SYSTEM.to_owned(),
-            false => summary.clone(),
+        name: if summary.is_empty() {
+            SYSTEM.to_owned()
+        } else {
+            summary.clone()
         },
         kind: SpanKind::Client.into(),
         start_time_unix_nano: nanoseconds(span.begun),

@@ -56,15 +56,14 @@ impl LockChange {
         };
         let (arguments, behind) = rest.split_at(rest.iter().position(|it| is(it, ")"))?);
         let behind = &behind[1..];
-        let is_once = match is_condition {
-            true => {
-                is(function, "get_lock")
-                    && behind.first().is_some_and(|it| is(it, ","))
-                    && !behind
-                        .iter()
-                        .any(|it| REPEATS.iter().any(|word| is(it, word)))
-            }
-            false => is_alias(behind),
+        let is_once = if is_condition {
+            is(function, "get_lock")
+                && behind.first().is_some_and(|it| is(it, ","))
+                && !behind
+                    .iter()
+                    .any(|it| REPEATS.iter().any(|word| is(it, word)))
+        } else {
+            is_alias(behind)
         };
         if !(is_once && is(open, "(") && (is(verb, "select") || is(verb, "do"))) {
             return None;

@@ -183,9 +183,10 @@ impl Variables {
             }
             None => return Err(RouterError::UnknownVariable(name)),
         };
-        *field = match value.eq_ignore_ascii_case(b"default") {
-            true => None,
-            false => Some(number(value, max).ok_or(RouterError::WrongValue { name, max })?),
+        *field = if value.eq_ignore_ascii_case(b"default") {
+            None
+        } else {
+            Some(number(value, max).ok_or(RouterError::WrongValue { name, max })?)
         };
         Ok(())
     }

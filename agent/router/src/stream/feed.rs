@@ -413,9 +413,10 @@ pub(super) mod tests {
         ] {
             let events = schemas.iter().flat_map(|it| [table(it), rows.clone()]);
             let whole = with_gtid(1, events.chain([commit.clone()]).collect());
-            let sent = match is_emptied {
-                true => with_gtid(1, vec![commit.clone()]),
-                false => whole.clone(),
+            let sent = if is_emptied {
+                with_gtid(1, vec![commit.clone()])
+            } else {
+                whole.clone()
             };
             let (mut found, mut expected) = (feed(), feed());
             take(&mut found, &whole, &user("*")).unwrap();

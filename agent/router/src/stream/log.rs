@@ -135,9 +135,10 @@ impl<'a> Log<'a> {
     }
 
     fn check_servers(&self) -> Result<(), Stop> {
-        match self.present_servers() == self.servers {
-            true => Ok(()),
-            false => Err(no_server()),
+        if self.present_servers() == self.servers {
+            Ok(())
+        } else {
+            Err(no_server())
         }
     }
 
@@ -281,11 +282,12 @@ pub(super) fn no_server() -> Stop {
 }
 
 fn of_archive(ReplayError { text, lasts }: ReplayError, purged: &GtidSet) -> Stop {
-    match lasts {
-        true => Stop::Refused(RouterError::Stream(format!(
+    if lasts {
+        Stop::Refused(RouterError::Stream(format!(
             "the server has purged transactions that you lack, and {text}; start again from a new copy of the data. Purged GTIDs: {purged}"
-        ))),
-        false => Stop::Lost(format!("the archive cannot be read: {text}")),
+        )))
+    } else {
+        Stop::Lost(format!("the archive cannot be read: {text}"))
     }
 }
 

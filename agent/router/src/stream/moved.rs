@@ -17,10 +17,13 @@ pub fn without_inherited(
     have: &GtidSet,
 ) -> GtidSet {
     let all = snapshot.keyspaces.iter().flat_map(|it| &it.handovers);
-    let inherited = |it: &Handover| match it.is_clone {
-        true => it.closed_at.clone(),
-        // A clone that was cancelled has left its transactions too.
-        false => it.closed_at.subtract(&it.opened_at),
+    let inherited = |it: &Handover| {
+        if it.is_clone {
+            it.closed_at.clone()
+        } else {
+            // A clone that was cancelled has left its transactions too.
+            it.closed_at.subtract(&it.opened_at)
+        }
     };
     let inherited = all
         .filter(|it| it.to == *set)
@@ -105,12 +108,13 @@ pub fn check_old_copy(
     let is_served =
         shards.any(|it| it.schema.eq_ignore_ascii_case(schema) && it.replica_set == *set);
     let mut arrivals = keyspace.handovers.iter().filter(|it| it.to == *set);
-    match is_served && !arrivals.any(|it| it.opened_at.has(source, *number)) {
-        true => Err(RouterError::Stream(format!(
+    if is_served && !arrivals.any(|it| it.opened_at.has(source, *number)) {
+        Err(RouterError::Stream(format!(
             "{schema} has moved away from {set}, and this router has not learned where to: it may be cut off from the coordinators. \
              Connect to another router, with the same position"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -40,9 +40,10 @@ pub struct Events {
 }
 
 fn of_archive(error: ReplayError) -> Stop {
-    match error.lasts {
-        true => not_found(&error.text),
-        false => Stop::Lost(format!("the archive cannot be read: {}", error.text)),
+    if error.lasts {
+        not_found(&error.text)
+    } else {
+        Stop::Lost(format!("the archive cannot be read: {}", error.text))
     }
 }
 

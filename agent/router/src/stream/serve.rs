@@ -72,9 +72,10 @@ impl Streamer<'_> {
         let (snapshot, user) = (self.worker.topology.load(), self.user()?);
         match &self.state.common.database {
             Some(Database::Keyspace { name, .. }) if self.state.reads_keyspace_log => {
-                match user.rights_within(name).allow(STREAM) {
-                    true => Ok(Meant::Keyspace(name.clone())),
-                    false => Err(lacks_right(&user, name)),
+                if user.rights_within(name).allow(STREAM) {
+                    Ok(Meant::Keyspace(name.clone()))
+                } else {
+                    Err(lacks_right(&user, name))
                 }
             }
             database => {

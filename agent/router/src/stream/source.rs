@@ -91,11 +91,12 @@ impl Witness {
         let more = have.subtract(&self.committed);
         let ours = self.committed.sources().map(|it| more.of_server(it.uuid()));
         let lost = ours.fold(GtidSet::new(), |all, some| all.union(&some));
-        match lost.is_empty() {
-            true => Ok(()),
-            false => Err(RouterError::Stream(format!(
+        if lost.is_empty() {
+            Ok(())
+        } else {
+            Err(RouterError::Stream(format!(
                 "the replica set lacks transactions that you have, for example after a restore; start again from a new copy of the data. Missing GTIDs: {lost}"
-            ))),
+            )))
         }
     }
 }

@@ -42,18 +42,22 @@ pub fn mode_in_force(snapshot: &RoutingSnapshot, own: &State) -> TransactionMode
         Some(keyspace) => keyspace.shards.iter().all(|it| is_ready(&it.replica_set)),
         None => snapshot.replica_sets.iter().all(|it| is_ready(&it.name)),
     };
-    chosen_mode(snapshot, own, []).unwrap_or(match are_all_ready {
-        true => TransactionMode::TwoPhases,
-        false => TransactionMode::Multi,
+    chosen_mode(snapshot, own, []).unwrap_or(if are_all_ready {
+        TransactionMode::TwoPhases
+    } else {
+        TransactionMode::Multi
     })
 }
 
 /// An XID as SQL with hex literals, because the server would convert quoted names to `character_set_connection`.
 pub(super) fn literal(xid: &Xid) -> String {
     let quoted = xid.to_string();
-    let parts = quoted.split(',').map(|part| match part.starts_with('\'') {
-        true => format!("X'{}'", hex(part.trim_matches('\'').as_bytes())),
-        false => part.to_owned(),
+    let parts = quoted.split(',').map(|part| {
+        if part.starts_with('\'') {
+            format!("X'{}'", hex(part.trim_matches('\'').as_bytes()))
+        } else {
+            part.to_owned()
+        }
     });
     Vec::from_iter(parts).join(",")
 }

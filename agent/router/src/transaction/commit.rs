@@ -256,11 +256,12 @@ impl Transaction {
             self.last = None;
             let mut participant = self.others.remove(index);
             let state = &mut participant.state;
-            let done = match state.is_in_transaction() {
-                true => internal::run_here(worker, state, COMMIT.as_bytes())
+            let done = if state.is_in_transaction() {
+                internal::run_here(worker, state, COMMIT.as_bytes())
                     .await
-                    .map(drop),
-                false => Ok(()),
+                    .map(drop)
+            } else {
+                Ok(())
             };
             settle::release(worker, state);
             let Err(error) = done else {
@@ -275,12 +276,13 @@ impl Transaction {
                     .roll_back(worker, own, &mut request, &mut Vec::new())
                     .await;
             }
-            return Err(match is_unknown(&error) {
+            return Err(if is_unknown(&error) {
                 // Whatever became of the lookups, none of the client's rows is committed.
-                true => RouterError::TransactionLost {
+                RouterError::TransactionLost {
                     replica_set: participant.replica_set.to_string(),
-                },
-                false => error,
+                }
+            } else {
+                error
             });
         }
         Ok(())

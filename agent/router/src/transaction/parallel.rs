@@ -250,9 +250,10 @@ pub(super) async fn finish<F: Future<Output = ()>>(mut all: Vec<Pin<Box<F>>>, in
             waits = (waits && in_turn) || it.as_mut().poll(context).is_pending();
             waits
         });
-        match all.is_empty() {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
+        if all.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
         }
     })
     .await;

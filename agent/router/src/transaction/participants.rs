@@ -148,9 +148,10 @@ impl Transaction {
 
     /// The statements that begin a transaction as the client has begun its own.
     pub(super) fn beginning(&self, own: &State) -> Vec<Vec<u8>> {
-        let begin: &[u8] = match own.status.contains(ServerStatus::IN_TRANSACTION_READONLY) {
-            true => b"START TRANSACTION READ ONLY",
-            false => b"START TRANSACTION",
+        let begin: &[u8] = if own.status.contains(ServerStatus::IN_TRANSACTION_READONLY) {
+            b"START TRANSACTION READ ONLY"
+        } else {
+            b"START TRANSACTION"
         };
         [self.before_beginning(own), self.start.statements(begin)].concat()
     }
@@ -174,14 +175,15 @@ impl Transaction {
             .as_ref()
             .filter(|_| !commits)
             .map(|it| &it.place.replica_set);
-        let joining = match state.is_in_transaction() {
-            true => Joining::default(),
-            false => self.joining(
+        let joining = if state.is_in_transaction() {
+            Joining::default()
+        } else {
+            self.joining(
                 worker,
                 own,
                 (self.commit_id(), first),
                 (index, request.target.as_ref()),
-            ),
+            )
         };
         let state = &mut self.others[index].state;
         lend(own, state, request);

@@ -246,9 +246,10 @@ async fn commit_prepared(worker: &Worker, state: &mut State, xid: &Xid) -> Resul
             .await
             .map(drop);
     }
-    let is_committed = match done.is_err() && is_over(&done) {
-        true => Box::pin(has_receipt(worker, state, xid, target)).await,
-        false => done.map(|()| true).map_err(internal::error_of),
+    let is_committed = if done.is_err() && is_over(&done) {
+        Box::pin(has_receipt(worker, state, xid, target)).await
+    } else {
+        done.map(|()| true).map_err(internal::error_of)
     };
     match is_committed {
         Ok(true) => Ok(()),

@@ -66,9 +66,10 @@ async fn attributes_of_prepared_statements_reach_the_server() {
     let types = [named(""), named("trace")].concat();
     let values = [text("left-"), text("right")].concat();
     for is_first in [true, false] {
-        let (has_types, types) = match is_first {
-            true => ([1], &types[..]),
-            false => ([0], &[][..]),
+        let (has_types, types) = if is_first {
+            ([1], &types[..])
+        } else {
+            ([0], &[][..])
         };
         let execute = [&head[..], &has_types, types, &values].concat();
         let (summary, wire) = client.command(CommandByte::STMT_EXECUTE, &execute, Answer::Results);

@@ -72,18 +72,15 @@ async fn a_transaction_that_an_error_may_have_committed_is_not_reported_as_rolle
             let failed = app.query_drop(*sql).await.is_err();
             assert_eq!(failed, *sql == FAILS || *sql == "SELECT nosuch", "{sql}");
         }
-        let outcome = match last.contains("SLEEP") {
-            false => {
+        let outcome = if last.contains("SLEEP") {
+            let lost = async {
+                server.wait_for_running("SLEEP", 1).await;
                 server.kill_sessions_of_the_router().await;
-                app.query_drop(last).await
-            }
-            true => {
-                let lost = async {
-                    server.wait_for_running("SLEEP", 1).await;
-                    server.kill_sessions_of_the_router().await;
-                };
-                tokio::join!(app.query_drop(last), lost).0
-            }
+            };
+            tokio::join!(app.query_drop(last), lost).0
+        } else {
+            server.kill_sessions_of_the_router().await;
+            app.query_drop(last).await
         };
         assert_eq!(code(outcome), expected, "{before:?} {last}");
         if last != "COMMIT" {

@@ -155,10 +155,10 @@ fn long_data(client: &mut RawClient, capabilities: Capabilities) {
         );
     }
     // A client with query attributes also sends the number of values, and their names: here an empty one.
-    let (count, name): (&[u8], &[u8]) = match capabilities.contains(Capabilities::QUERY_ATTRIBUTES)
-    {
-        true => (&[1], &[0]),
-        false => (&[], &[]),
+    let (count, name): (&[u8], &[u8]) = if capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+        (&[1], &[0])
+    } else {
+        (&[], &[])
     };
     let head = [id, &[0, 1, 0, 0, 0]].concat();
     let execute = [&head, count, &[0], &[1], &[0xFC, 0], name].concat();

@@ -81,9 +81,10 @@ pub(super) fn explain(cursor: &mut Cursor<'_>) -> Head {
         let before = std::mem::replace(&mut previous, item.keyword);
         (before, item.keyword) == (Keyword::For, Keyword::ConnectionWord)
     });
-    Head::of(match is_of_connection {
-        true => Kind::ExplainConnection,
-        false => Kind::Explain { analyze },
+    Head::of(if is_of_connection {
+        Kind::ExplainConnection
+    } else {
+        Kind::Explain { analyze }
     })
 }
 

@@ -152,9 +152,10 @@ impl<'p, 'a> ArgumentParser<'p, 'a> {
     }
 
     fn charset(&mut self) -> Parsed<()> {
-        match self.parser.cursor.accept(Word::Using) {
-            true => self.add_word("a character set"),
-            false => Ok(()),
+        if self.parser.cursor.accept(Word::Using) {
+            self.add_word("a character set")
+        } else {
+            Ok(())
         }
     }
 

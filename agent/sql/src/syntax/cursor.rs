@@ -138,9 +138,10 @@ impl<'a> Cursor<'a> {
     }
 
     pub fn comma(&mut self) -> Parsed<()> {
-        match self.accept_sign(Sign::Comma) {
-            true => Ok(()),
-            false => self.expected(","),
+        if self.accept_sign(Sign::Comma) {
+            Ok(())
+        } else {
+            self.expected(",")
         }
     }
 

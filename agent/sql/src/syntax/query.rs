@@ -148,9 +148,10 @@ impl Parser<'_> {
         let start_of_list = self.cursor.here();
         let list = self.list(NodeKind::SelectList, |parser| {
             // An unqualified `*` is valid only as the first item.
-            match parser.cursor.is_sign(Sign::Star) && parser.cursor.here() == start_of_list {
-                true => parser.leaf(NodeKind::Star),
-                false => parser.select_item(),
+            if parser.cursor.is_sign(Sign::Star) && parser.cursor.here() == start_of_list {
+                parser.leaf(NodeKind::Star)
+            } else {
+                parser.select_item()
             }
         })?;
         self.nodes.add(&mut children, list);

@@ -188,9 +188,10 @@ impl Parser<'_> {
                 let query = self.query_from(inner, None)?;
                 return self.close_subquery(start, query);
             }
-            first = Some(match is_query {
-                true => self.derived(start_of_inner, inner, false)?,
-                false => inner,
+            first = Some(if is_query {
+                self.derived(start_of_inner, inner, false)?
+            } else {
+                inner
             });
         }
         let mut children = Children::default();
@@ -369,9 +370,10 @@ impl Cursor<'_> {
             What::Word(word) => word.usage() == Use::Reserved,
             _ => false,
         };
-        match is_alias {
-            true => Ok(()),
-            false => self.unsupported(name),
+        if is_alias {
+            Ok(())
+        } else {
+            self.unsupported(name)
         }
     }
 }

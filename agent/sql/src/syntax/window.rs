@@ -12,9 +12,10 @@ impl Parser<'_> {
     /// Parses the window after `f(..) OVER`.
     pub fn over(&mut self, call: NodeId) -> Parsed {
         let start = self.nodes[call].start;
-        let window = match self.cursor.is_sign(Sign::Open) {
-            true => self.window()?,
-            false => self.name()?,
+        let window = if self.cursor.is_sign(Sign::Open) {
+            self.window()?
+        } else {
+            self.name()?
         };
         let children = self.nodes.siblings(&[call, window]);
         self.finish(NodeKind::Over, start, children)

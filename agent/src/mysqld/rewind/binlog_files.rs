@@ -104,9 +104,10 @@ pub fn find_tail(mysql_dir: &Path, uuid: &str, kept: &GtidSet) -> Result<Option<
 /// The binary log index. If mysqld was killed while replacing it, the file that mysqld uses at its next start.
 pub fn index(mysql_dir: &Path) -> PathBuf {
     let [index, next] = [INDEX, NEXT_INDEX].map(|name| mysql_dir.join(name));
-    match !index.exists() && next.exists() {
-        true => next,
-        false => index,
+    if !index.exists() && next.exists() {
+        next
+    } else {
+        index
     }
 }
 

@@ -82,13 +82,14 @@ impl Parser<'_> {
             if !with_lookups {
                 self.need("LOOKUPS", "LOOKUPS")?;
             }
-            let change = match renames {
-                true => VschemaChange::RenameTable { from, to },
-                false => VschemaChange::CopyTable {
+            let change = if renames {
+                VschemaChange::RenameTable { from, to }
+            } else {
+                VschemaChange::CopyTable {
                     from,
                     to,
                     with_lookups,
-                },
+                }
             };
             return Ok(AlterVschema { keyspace, change });
         }
@@ -191,11 +192,10 @@ impl Parser<'_> {
             let name = self.name("the name of a param")?;
             self.need("=", "`=`")?;
             let value = self.value()?;
-            match name.eq_ignore_ascii_case("owner") {
-                true => definition.owner = value,
-                false => {
-                    definition.params.insert(name, value);
-                }
+            if name.eq_ignore_ascii_case("owner") {
+                definition.owner = value
+            } else {
+                definition.params.insert(name, value);
             }
             if !self.accept(",") {
                 return Ok(Some(definition));
@@ -272,9 +272,10 @@ impl Parser<'_> {
     }
 
     fn need(&mut self, wanted: &str, expected: &'static str) -> Result<()> {
-        match self.accept(wanted) {
-            true => Ok(()),
-            false => Err(self.expected(expected)),
+        if self.accept(wanted) {
+            Ok(())
+        } else {
+            Err(self.expected(expected))
         }
     }
 

@@ -26,9 +26,10 @@ impl Stored {
             "CHAR" | "VARCHAR" | "TEXT" | "ENUM" | "SET" => {
                 let collation = column.collation_name.to_ascii_lowercase();
                 // No collation means the server's default, which is assumed to be case-insensitive.
-                match collation.is_empty() || collation.ends_with("_ci") {
-                    true => Stored::LooseText,
-                    false => Stored::ExactText,
+                if collation.is_empty() || collation.ends_with("_ci") {
+                    Stored::LooseText
+                } else {
+                    Stored::ExactText
                 }
             }
             "BINARY" | "VARBINARY" | "BLOB" => Stored::Bytes,

@@ -221,9 +221,10 @@ fn map_columns(columns: &[(Column, usize)], values: &[Value<'_>]) -> Destination
         start += bytes;
     }
     let id = &id[..length];
-    match values.len() == columns.len() {
-        true => Destination::One(id.into()),
-        false => Destination::of_prefix(id),
+    if values.len() == columns.len() {
+        Destination::One(id.into())
+    } else {
+        Destination::of_prefix(id)
     }
 }
 

@@ -189,9 +189,10 @@ impl<'a> Rows<'a> {
             let present = self.rest.take(count.div_ceil(8))?;
             logged.push(Vec::from_iter((0..count).filter(|at| is_set(present, *at))));
         }
-        match logged.iter().all(Vec::is_empty) {
-            true => Err(Malformed("row without any column (binlog_row_image)")),
-            false => Ok(logged),
+        if logged.iter().all(Vec::is_empty) {
+            Err(Malformed("row without any column (binlog_row_image)"))
+        } else {
+            Ok(logged)
         }
     }
 

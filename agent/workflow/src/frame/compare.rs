@@ -41,9 +41,10 @@ impl Cursor {
     pub async fn range(&self, session: &mut Session, flow: &Flow) -> Result<Range> {
         let (from, began) = (self.last_key.clone(), Instant::now());
         let rows = self.range_rows.unwrap_or(FIRST_ROWS);
-        let to = match flow.source_key.columns.is_empty() {
-            true => None,
-            false => session.range_end(flow, from.as_deref(), rows).await?,
+        let to = if flow.source_key.columns.is_empty() {
+            None
+        } else {
+            session.range_end(flow, from.as_deref(), rows).await?
         };
         Ok(Range { from, to, began })
     }

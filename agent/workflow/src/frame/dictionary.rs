@@ -38,12 +38,11 @@ impl Session {
         columns: &str,
     ) -> Result<()> {
         let table = Name::new(schema, COUNTER_TABLE);
-        match self.exists(&table).await? {
-            true => Ok(()),
-            false => {
-                self.ddl(id, &format!("CREATE TABLE IF NOT EXISTS {table} {columns}"))
-                    .await
-            }
+        if self.exists(&table).await? {
+            Ok(())
+        } else {
+            self.ddl(id, &format!("CREATE TABLE IF NOT EXISTS {table} {columns}"))
+                .await
         }
     }
 

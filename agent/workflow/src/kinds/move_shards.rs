@@ -65,9 +65,10 @@ impl MoveKind for MoveShards {
     /// Shards only become read-only, because renames would lengthen the pause.
     async fn set_closed(&self, sessions: &mut [Session], job: &Job, is_closed: bool) -> Result<()> {
         let (id, count) = (job.workflow.id, sessions.len());
-        let schemas = &match is_closed {
-            true => job.schemas.clone(),
-            false => sessions[0].read_only_among(&job.schemas).await?,
+        let schemas = &if is_closed {
+            job.schemas.clone()
+        } else {
+            sessions[0].read_only_among(&job.schemas).await?
         };
         let parts = sessions
             .iter_mut()

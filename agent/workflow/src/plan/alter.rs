@@ -117,12 +117,10 @@ fn converts_times(flow: &Flow, target: &Table) -> bool {
             return false;
         };
         let clocks = ["current_timestamp", "now(", "curdate(", "curtime("];
-        match is_timestamp(column) {
-            true => !clocks[..2].iter().any(|it| expression.starts_with(it)),
-            false => {
-                clocks.iter().any(|it| expression.contains(it))
-                    || target.reads_local_time(&expression)
-            }
+        if is_timestamp(column) {
+            !clocks[..2].iter().any(|it| expression.starts_with(it))
+        } else {
+            clocks.iter().any(|it| expression.contains(it)) || target.reads_local_time(&expression)
         }
     };
     let mut copied = flow.copied().iter();

@@ -37,17 +37,19 @@ impl Flow {
         let environment = &self.environment;
         let mut modes = vec!["STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION"];
         let mut inherited = vec!["TIME_TRUNCATE_FRACTIONAL", "NO_UNSIGNED_SUBTRACTION"];
-        match self.makes_dates() {
-            true => inherited.extend(["NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ALLOW_INVALID_DATES"]),
-            false => modes.push("ALLOW_INVALID_DATES"),
+        if self.makes_dates() {
+            inherited.extend(["NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ALLOW_INVALID_DATES"])
+        } else {
+            modes.push("ALLOW_INVALID_DATES")
         }
         if self.adds_expressions {
             inherited.push("ERROR_FOR_DIVISION_BY_ZERO");
         }
         modes.extend(inherited.into_iter().filter(|it| environment.has_mode(it)));
-        let zone = match self.needs_local_time {
-            true => environment.settings.value("time_zone"),
-            false => "'+00:00'".to_owned(),
+        let zone = if self.needs_local_time {
+            environment.settings.value("time_zone")
+        } else {
+            "'+00:00'".to_owned()
         };
         let others = [
             "default_week_format",

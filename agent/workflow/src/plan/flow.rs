@@ -148,9 +148,10 @@ fn converted(from: &Column, to: &Column) -> String {
     let is_formatted = matches!(from.kind, ColumnKind::Float | ColumnKind::Double)
         || from.definition.contains(" zerofill");
     let is_name = to.kind == ColumnKind::Named && from.kind != ColumnKind::Named;
-    match is_name || is_formatted && to.kind.is_string() {
-        true => format!("CONCAT({})", quoted(&from.name)),
-        false => quoted(&from.name),
+    if is_name || is_formatted && to.kind.is_string() {
+        format!("CONCAT({})", quoted(&from.name))
+    } else {
+        quoted(&from.name)
     }
 }
 

@@ -268,9 +268,10 @@ impl Key {
         let from = from.map(|key| self.compared(key, ">", ">"));
         let to = to.map(|key| self.compared(key, "<", "<="));
         let bounds = Vec::from_iter(from.into_iter().chain(to));
-        match bounds.is_empty() {
-            true => "TRUE".to_owned(),
-            false => bounds.join(" AND "),
+        if bounds.is_empty() {
+            "TRUE".to_owned()
+        } else {
+            bounds.join(" AND ")
         }
     }
 

@@ -216,14 +216,14 @@ impl Replay {
             self.open.is_applied_in_part = true;
         }
         let prepared = self.prepared.values().map(|it| it.bytes);
-        match self.open.xid.is_some()
-            && prepared.sum::<usize>() + self.open.bytes > PREPARED_BYTES_MAX
+        if self.open.xid.is_some() && prepared.sum::<usize>() + self.open.bytes > PREPARED_BYTES_MAX
         {
-            true => Err(Error::Stop(format!(
+            Err(Error::Stop(format!(
                 "prepared XA transactions have changed more than {} MiB: cancel the workflow, and start it again",
                 PREPARED_BYTES_MAX >> 20
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

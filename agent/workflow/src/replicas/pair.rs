@@ -97,11 +97,12 @@ impl<'a> Pair<'a> {
     /// Waits until the replica has applied the primary's current transactions, and returns how long that took.
     pub async fn catch_up(&mut self) -> Result<Duration> {
         let began = Instant::now();
-        match self.wait_for_replica(LAG_SECONDS_MAX).await? {
-            true => Ok(began.elapsed()),
-            false => Err(Error::Temporary(format!(
+        if self.wait_for_replica(LAG_SECONDS_MAX).await? {
+            Ok(began.elapsed())
+        } else {
+            Err(Error::Temporary(format!(
                 "the replica is more than {LAG_SECONDS_MAX} s behind its primary"
-            ))),
+            )))
         }
     }
 

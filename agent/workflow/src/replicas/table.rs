@@ -37,11 +37,12 @@ pub struct Comparison<'a, 'b> {
 }
 
 fn require_patience(since: Instant) -> Result<()> {
-    match since.elapsed() < PATIENCE {
-        true => Ok(()),
-        false => Err(Error::Stop(
+    if since.elapsed() < PATIENCE {
+        Ok(())
+    } else {
+        Err(Error::Stop(
             "rows that may differ stayed locked, or the replica stayed half a second behind: check again under less load".to_owned(),
-        )),
+        ))
     }
 }
 
@@ -175,9 +176,10 @@ impl Comparison<'_, '_> {
             if suspects.len() == before {
                 Box::pin(self.decide(queries, &mut suspects)).await?;
             }
-            match suspects.len() == before {
-                true => require_patience(*stalled.get_or_insert_with(Instant::now))?,
-                false => stalled = None,
+            if suspects.len() == before {
+                require_patience(*stalled.get_or_insert_with(Instant::now))?
+            } else {
+                stalled = None
             }
         }
         Ok(())

@@ -98,9 +98,10 @@ pub(super) fn restore_job(restore: &Restore, host: &ReplicaSetName) -> JobId {
     };
     JobId {
         kind,
-        name: match restore.set == *host {
-            true => restore.id.clone(),
-            false => format!("{}.{}", restore.id, restore.set),
+        name: if restore.set == *host {
+            restore.id.clone()
+        } else {
+            format!("{}.{}", restore.id, restore.set)
         },
         attempt: restore.attempt,
     }

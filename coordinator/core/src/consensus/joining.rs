@@ -228,9 +228,10 @@ mod tests {
             id,
             address: format!("c{id}:1"),
             directory_id: directory.trim_end_matches('-').to_owned(),
-            standing: match directory.ends_with('-') {
-                true => Standing::Leaving,
-                false => Standing::Voter,
+            standing: if directory.ends_with('-') {
+                Standing::Leaving
+            } else {
+                Standing::Voter
             },
             formats: 1,
         };

@@ -478,9 +478,10 @@ impl Peer {
 
     /// Reports whether the snapshot that was sent to member `id` has arrived or has failed.
     pub fn snapshot_sent(&mut self, id: u64, arrived: bool) {
-        let status = match arrived {
-            true => SnapshotStatus::Finish,
-            false => SnapshotStatus::Failure,
+        let status = if arrived {
+            SnapshotStatus::Finish
+        } else {
+            SnapshotStatus::Failure
         };
         self.snapshot_ticks.remove(&id);
         self.node.report_snapshot(id, status);

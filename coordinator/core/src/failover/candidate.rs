@@ -30,9 +30,10 @@ pub fn or_give_up(situation: &Situation<'_>, awaited: &[&TabletAlias]) -> &'stat
         situation.health.silent_ms(alias, situation.now) > GONE_MS
             || situation.last_report(alias).is_some_and(has_lost_data)
     };
-    match awaited.iter().any(may_be_gone) {
-        true => OR_GIVE_UP,
-        false => "",
+    if awaited.iter().any(may_be_gone) {
+        OR_GIVE_UP
+    } else {
+        ""
     }
 }
 
@@ -295,9 +296,10 @@ pub fn ackers_after_failover(
 ) -> Option<BTreeSet<TabletAlias>> {
     let record = situation.record();
     // After a topology restore all tablets count as old ackers, so only the usual number of them is kept.
-    let most = match restored::is_restored(record, previous) {
-        true => durability::ackers_wanted(record.durability.acks()),
-        false => usize::MAX,
+    let most = if restored::is_restored(record, previous) {
+        durability::ackers_wanted(record.durability.acks())
+    } else {
+        usize::MAX
     };
     let stopped = |alias: &TabletAlias| {
         situation

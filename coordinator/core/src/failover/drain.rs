@@ -64,13 +64,14 @@ pub fn alarm(situation: &Situation<'_>, primary: &TabletAlias) -> Option<String>
         .filter_map(|acker| fit(situation, primary, acker).err())
         .collect();
     let is_fit = reasons.len() < situation.record().ackers.len();
-    Some(match is_fit {
-        true => format!(
+    Some(if is_fit {
+        format!(
             "{primary} is {why} and will switch over soon: the last switchover was taken back a moment ago"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{primary} is {why} but stays primary, because no replica can take over: {}",
             reasons.join("; ")
-        ),
+        )
     })
 }

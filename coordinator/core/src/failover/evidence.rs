@@ -124,9 +124,10 @@ fn starts_anew(situation: &Situation<'_>, primary: &TabletAlias) -> bool {
     };
     let may_open = |acker: &TabletAlias| !is_lonely(situation, acker);
     let age_ms = situation.phase_age_ms();
-    let patience_ms = match record.ackers.iter().any(may_open) {
-        true => RESTART_PATIENCE_MS,
-        false => RECOVERY_MS_MAX,
+    let patience_ms = if record.ackers.iter().any(may_open) {
+        RESTART_PATIENCE_MS
+    } else {
+        RECOVERY_MS_MAX
     };
     report.is_some_and(starts) && age_ms <= patience_ms
 }
@@ -323,12 +324,13 @@ pub fn repeated(situation: &Situation<'_>, death: &Death) -> (String, Vec<(Strin
         .count();
     let deaths = before + 1;
     evidence.push((DEATHS.to_owned(), deaths.to_string()));
-    let suspicion = match deaths >= REPEATED_DEATHS {
-        true => format!(
+    let suspicion = if deaths >= REPEATED_DEATHS {
+        format!(
             "; {deaths} primaries have died within {} minutes: one statement may be crashing them one after the other",
             REPEATED_MS / 60_000
-        ),
-        false => String::new(),
+        )
+    } else {
+        String::new()
     };
     (suspicion, evidence)
 }

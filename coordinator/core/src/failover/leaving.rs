@@ -72,13 +72,12 @@ fn begin(situation: &Situation<'_>, primary: &TabletAlias) -> Verdict {
     let Some((acker, why)) = lost.min_by_key(|(acker, _)| is_silent(acker)) else {
         return Verdict::Wait;
     };
-    match is_silent(acker) {
-        true => lock_out(situation, primary, acker, &why),
-        false => {
-            let message = format!("{acker} is asked to stop acknowledging writes: {why}");
-            let locked_out = record.locked_out.clone();
-            lost_commit(situation, primary, acker, message, locked_out)
-        }
+    if is_silent(acker) {
+        lock_out(situation, primary, acker, &why)
+    } else {
+        let message = format!("{acker} is asked to stop acknowledging writes: {why}");
+        let locked_out = record.locked_out.clone();
+        lost_commit(situation, primary, acker, message, locked_out)
     }
 }
 
@@ -153,9 +152,10 @@ pub fn still_locked_out(
     previous: &TabletAlias,
     ackers: &BTreeSet<TabletAlias>,
 ) -> BTreeSet<TabletAlias> {
-    match candidate == previous {
-        true => old.locked_out.difference(ackers).cloned().collect(),
-        false => BTreeSet::new(),
+    if candidate == previous {
+        old.locked_out.difference(ackers).cloned().collect()
+    } else {
+        BTreeSet::new()
     }
 }
 
@@ -214,9 +214,10 @@ fn remove(situation: &Situation<'_>, primary: &TabletAlias, acker: &TabletAlias)
         EventKind::AckerRemoved,
         format!(
             "{acker} is no longer an acker{}; the ackers are now {} (primary {primary})",
-            match situation.record().locked_out.contains(acker) {
-                true => " and stays locked out until it has stopped acknowledging",
-                false => "",
+            if situation.record().locked_out.contains(acker) {
+                " and stays locked out until it has stopped acknowledging"
+            } else {
+                ""
             },
             left.join(", ")
         ),

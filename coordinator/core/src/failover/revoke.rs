@@ -29,12 +29,13 @@ pub fn answer_death(situation: &Situation<'_>, primary: &TabletAlias, death: &De
     }
     let is_yet_to_come =
         |acker: &&TabletAlias| situation.health.is_yet_to_come(acker, situation.now);
-    let prospect = match situation.is_held() {
-        true => Err(format!(
+    let prospect = if situation.is_held() {
+        Err(format!(
             "failovers are on hold: `vtctl hold {} --end` allows them",
             situation.record().name
-        )),
-        false => prospect(situation),
+        ))
+    } else {
+        prospect(situation)
     };
     if prospect.is_err()
         && let Some(acker) = situation.record().ackers.iter().find(is_yet_to_come)

@@ -117,17 +117,18 @@ fn process(tablet: &Tablet, facts: &ProcessFacts, about: &mut About<'_>) {
     }
     if facts.is_replaced {
         // A replaced mysqld is a warning: a crash would start the new version, which upgrades the data for good.
-        let (severity, next) = match name == "mysqld" {
-            true => (
+        let (severity, next) = if name == "mysqld" {
+            (
                 Severity::Warning,
                 format!(
                     "Run `vtctl host drain {alias} --wait`, then on {host}: `systemctl restart {unit}`"
                 ),
-            ),
-            false => (
+            )
+        } else {
+            (
                 Severity::Note,
                 format!("On {host}: `systemctl restart {unit}`"),
-            ),
+            )
         };
         let sentence = format!(
             "the {name} program of {alias} was replaced on disk, but the old version is still running"

@@ -26,17 +26,18 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             has_doubled_ids,
         } in problems
         {
-            let (id, sentence, next_step) = match has_doubled_ids {
-                true => (
+            let (id, sentence, next_step) = if has_doubled_ids {
+                (
                     FindingId::IdsDoubled,
                     format!("{keyspace}.{table} has duplicate ids: {message}"),
                     "Give all but one of these rows a new id; `vtctl doctor --explain ids-doubled` has a query that lists them",
-                ),
-                false => (
+                )
+            } else {
+                (
                     FindingId::RowsHidden,
                     format!("queries may miss rows of {keyspace}.{table}: {message}"),
                     "Change the table or its vschema entry as described, then run `vtctl doctor`",
-                ),
+                )
             };
             all.push(Finding {
                 severity: Severity::Warning,

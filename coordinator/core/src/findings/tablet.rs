@@ -81,15 +81,16 @@ fn differing_rows(set: &ReplicaSet, report: &Report, about: &mut About<'_>) {
         return;
     }
     let (alias, name) = (&report.tablet.alias, &report.tablet.replica_set);
-    let (what, remedy) = match set.primary.as_ref() == Some(alias) {
-        true => (
+    let (what, remedy) = if set.primary.as_ref() == Some(alias) {
+        (
             "became primary with other rows than the primary before",
             "Switch over to a tablet that is right",
-        ),
-        false => (
+        )
+    } else {
+        (
             "has other rows than its primary",
             "If the primary is right, clone this replica again",
-        ),
+        )
     };
     about.warn(
         Id::RowsDiffer,

@@ -70,9 +70,10 @@ mod tests {
                 confirmed,
             };
             let no = Refusal::invalid("no");
-            let expected = match stands {
-                true => Plan::Propose(Command::refusal("r".to_owned(), no.clone())),
-                false => Plan::Refuse(no.clone()),
+            let expected = if stands {
+                Plan::Propose(Command::refusal("r".to_owned(), no.clone()))
+            } else {
+                Plan::Refuse(no.clone())
             };
             let planned = plan(&state, &attempt, || Err(no));
             assert_eq!(planned, expected, "{format} {named} {confirmed}");

@@ -62,15 +62,16 @@ impl<'a> LeaderView<'a> {
             Some(record) => record.value.clone(),
         };
         let what = format!("{} of {}", list(follow.databases.iter()), follow.address());
-        let (kind, message) = match begins {
-            true => (
+        let (kind, message) = if begins {
+            (
                 EventKind::FollowBegun,
                 format!("the replica set now follows {what}"),
-            ),
-            false => (
+            )
+        } else {
+            (
                 EventKind::FollowAsked,
                 format!("the replica set was asked to follow {what}"),
-            ),
+            )
         };
         let key = RecordKey::ReplicaSet(name.clone());
         // Rewriting the replica set's record gives its desired states a new generation.

@@ -80,11 +80,12 @@ impl Planned {
             .shards
             .iter()
             .all(|it| point(&it.replica_set).is_some());
-        match later.is_empty() || is_planned && !later.iter().any(is_unclear) {
-            true => Ok(layout),
-            false => refuse(format!(
+        if later.is_empty() || is_planned && !later.iter().any(is_unclear) {
+            Ok(layout)
+        } else {
+            refuse(format!(
                 "the shards of {keyspace} were on other replica sets at that point: name a time, and not the very second of a move's switch"
-            )),
+            ))
         }
     }
 

@@ -50,13 +50,14 @@ impl SqlUser {
             return Ok(());
         };
         let held = keyspace.map_or_else(|| user.rights_everywhere(), |it| user.rights_in(it));
-        match held.allow(rights) {
-            true => Ok(()),
-            false => refuse(format!(
+        if held.allow(rights) {
+            Ok(())
+        } else {
+            refuse(format!(
                 "user {} lacks the right {rights} in {:.100}",
                 user.name,
                 keyspace.unwrap_or("*")
-            )),
+            ))
         }
     }
 }
@@ -139,8 +140,9 @@ fn check_workflow(state: &State, user: &SqlUser, what: &Workflow) -> Result<(), 
             matches!(request.kind, Some(Kind::AlterTable(_))),
         ),
     };
-    match is_schema_change {
-        true => user.need(DDL, Some(keyspace)),
-        false => refuse("only an operator can shard or move a keyspace: use vtctl".to_owned()),
+    if is_schema_change {
+        user.need(DDL, Some(keyspace))
+    } else {
+        refuse("only an operator can shard or move a keyspace: use vtctl".to_owned())
     }
 }

@@ -40,11 +40,10 @@ pub struct Alteration {
 }
 
 fn check_format(state: &State) -> Result<(), Refusal> {
-    match state.format < format::USERS {
-        true => refuse(
-            "some coordinators are too old to store users: upgrade all of them first".to_owned(),
-        ),
-        false => Ok(()),
+    if state.format < format::USERS {
+        refuse("some coordinators are too old to store users: upgrade all of them first".to_owned())
+    } else {
+        Ok(())
     }
 }
 
@@ -103,9 +102,10 @@ fn in_words<'a>(grants: impl Iterator<Item = (&'a GrantScope, &'a Rights)>) -> S
     let words: Vec<String> = grants
         .map(|(place, rights)| format!("{rights} in {place}"))
         .collect();
-    match words.is_empty() {
-        true => "do nothing yet".to_owned(),
-        false => words.join("; "),
+    if words.is_empty() {
+        "do nothing yet".to_owned()
+    } else {
+        words.join("; ")
     }
 }
 

@@ -229,11 +229,12 @@ fn waive_verification(workflow: &mut Workflow, request: &Request) -> Result<(), 
         return Ok(());
     }
     let error = workflow.error.take().unwrap_or_default();
-    match request.force {
-        true => Ok(()),
-        false => Err(format!(
+    if request.force {
+        Ok(())
+    } else {
+        Err(format!(
             "has stopped: {error}. Save the rows that you need, then add --force"
-        )),
+        ))
     }
 }
 

@@ -71,9 +71,10 @@ pub fn check(state: &State, command: &Command) -> Result<(), Refusal> {
     if let Some(refusal) = &command.refusal {
         return Err(refusal.clone());
     }
-    let changes_max = match command.may_be_large(state.format) {
-        true => LARGE_CHANGES_MAX,
-        false => CHANGES_MAX,
+    let changes_max = if command.may_be_large(state.format) {
+        LARGE_CHANGES_MAX
+    } else {
+        CHANGES_MAX
     };
     if command.changes.len() > changes_max || command.events.len() > COMMAND_EVENTS_MAX {
         return Err(Refusal::invalid(format!(

@@ -90,11 +90,12 @@ pub(crate) fn a_home<'a>(
     let set = the_set(state, name)?;
     let name = &set.value.name;
     super::moves::check_unreserved(state, name).map_err(Refusal::invalid)?;
-    match state.follows.contains_key(name) {
-        true => refuse(format!(
+    if state.follows.contains_key(name) {
+        refuse(format!(
             "replica set {name} follows an old server and accepts no other keyspace until `vtctl replica-set open {name}`"
-        )),
-        false => Ok(set),
+        ))
+    } else {
+        Ok(set)
     }
 }
 

@@ -180,9 +180,10 @@ pub fn encode_backup(state: &State) -> Vec<u8> {
 pub fn encode_state(state: &State) -> Vec<u8> {
     let events = state.events.iter().cloned();
     // Coordinator records can exist before the group has the format that introduces them.
-    let version = match state.coordinators.is_empty() {
-        true => state.format,
-        false => state.format.max(format::COORDINATORS),
+    let version = if state.coordinators.is_empty() {
+        state.format
+    } else {
+        state.format.max(format::COORDINATORS)
     };
     let added = version >= format::COORDINATORS;
     let message = wire::StoredState {

@@ -157,10 +157,13 @@ fn replica(state: &State, record: &ReplicaSet, alias: &TabletAlias) -> Goal {
 
 fn candidacy(record: &ReplicaSet, alias: &TabletAlias) -> Candidacy {
     match &record.phase {
-        Phase::Switching { candidate, holds } if candidate == alias => match holds {
-            true => Candidacy::Awaited,
-            false => Candidacy::Prepares,
-        },
+        Phase::Switching { candidate, holds } if candidate == alias => {
+            if holds {
+                Candidacy::Awaited
+            } else {
+                Candidacy::Prepares
+            }
+        }
         _ => Candidacy::None,
     }
 }

@@ -283,9 +283,10 @@ fn a_new_leader_waits_a_moment_for_ackers_before_the_primary_restarts_in_place()
         assert!(why.contains("has yet to report"), "{why}");
         stage.pass(2_000, if come { &[] } else { &[1, 2] });
         let set = stage.set(0);
-        let expected = match come {
-            true => (Epoch(2), None),
-            false => (Epoch(1), Some(Incarnation(1))),
+        let expected = if come {
+            (Epoch(2), None)
+        } else {
+            (Epoch(1), Some(Incarnation(1)))
         };
         assert_eq!((set.epoch, set.restart_after), expected);
     }

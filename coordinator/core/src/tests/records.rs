@@ -226,18 +226,20 @@ fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds
             Goal::Replica { candidacy, .. } => candidacy,
             other => panic!("{case}: {other:?}"),
         };
-        let expected = match held {
-            true => Candidacy::Awaited,
-            false => Candidacy::Prepares,
+        let expected = if held {
+            Candidacy::Awaited
+        } else {
+            Candidacy::Prepares
         };
         assert_eq!(
             (candidacy(1), candidacy(2)),
             (expected, Candidacy::None),
             "{case}"
         );
-        let shown = match held {
-            true => (ServingState::Moving, None),
-            false => (ServingState::Slowed, Some(alias(1))),
+        let shown = if held {
+            (ServingState::Moving, None)
+        } else {
+            (ServingState::Slowed, Some(alias(1)))
         };
         let set = stage.scratch_routes().replica_sets.remove(0);
         assert_eq!((set.state, set.candidate.clone()), shown, "{case}");

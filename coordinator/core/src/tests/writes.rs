@@ -384,9 +384,10 @@ fn commits_that_wait_although_they_were_received_end_in_a_failover() {
         say(&mut stage, 0, (waits, DiskState::Good));
         for turn in 0..8 {
             for acker in [1, 2] {
-                stage.replication(acker).io = match reconnect && turn % 2 == 0 {
-                    true => ThreadState::Connecting,
-                    false => ThreadState::On,
+                stage.replication(acker).io = if reconnect && turn % 2 == 0 {
+                    ThreadState::Connecting
+                } else {
+                    ThreadState::On
                 };
             }
             go_on(&mut stage, 1_000);

@@ -116,9 +116,10 @@ impl<'a> Situation<'a> {
     }
 
     pub(super) fn finished(&self) -> Decision {
-        let message = match self.workflow.switched {
-            true => "is completed",
-            false => "is cancelled",
+        let message = if self.workflow.switched {
+            "is completed"
+        } else {
+            "is cancelled"
         };
         (
             self.in_phase(Phase::Finished),

@@ -106,20 +106,22 @@ impl Backups {
                 Store::open(&config, None).await?;
                 let mut sum = wire::TendStoreResponse::default();
                 for set in &sets {
-                    match request.collect {
-                        true => stores.collect(set, request.dry_run, &mut sum).await?,
-                        false => stores.check(set, request.read_all, &mut sum).await?,
+                    if request.collect {
+                        stores.collect(set, request.dry_run, &mut sum).await?
+                    } else {
+                        stores.check(set, request.read_all, &mut sum).await?
                     }
                 }
                 Ok(sum)
             }),
         );
         // Garbage collection continues if the caller disconnects, because backups wait until it has ended.
-        let outcome = match request.collect {
-            true => tokio::spawn(work)
+        let outcome = if request.collect {
+            tokio::spawn(work)
                 .await
-                .unwrap_or_else(|error| Err(error.into())),
-            false => work.await,
+                .unwrap_or_else(|error| Err(error.into()))
+        } else {
+            work.await
         };
         outcome.map_err(of_store)
     }

@@ -161,11 +161,12 @@ impl SqlUserRequests {
         if !is_in(&known) {
             *known = self.ask_for_file_users().await?;
         }
-        match is_in(&known) {
-            true => Ok(SqlUser::Administrator),
-            false => Err(Status::permission_denied(format!(
+        if is_in(&known) {
+            Ok(SqlUser::Administrator)
+        } else {
+            Err(Status::permission_denied(format!(
                 "there is no user {name}, neither in the topology nor in this router's users file"
-            ))),
+            )))
         }
     }
 

@@ -177,9 +177,10 @@ pub fn event(event: &AuditEvent) -> AuditEvent {
     AuditEvent {
         time_unix_ms: event.time_unix_ms,
         kind: event.kind.clone(),
-        subject: match is_named {
-            true => event.subject.clone(),
-            false => format!("{kind}/{HIDDEN}"),
+        subject: if is_named {
+            event.subject.clone()
+        } else {
+            format!("{kind}/{HIDDEN}")
         },
         message: event_message(event).unwrap_or_else(|| HIDDEN.to_owned()),
         evidence: event.evidence.iter().map(evidence).collect(),

@@ -80,11 +80,10 @@ fn answer(view: &View<'_>, impacts: &[Impact<'_>]) -> (String, String) {
     let hears_all = activity.silent.is_empty()
         && activity.routers_with_keyspaces == activity.routers.max(1)
         && tablets.all(|it| it.router.is_none() || view.sight.report(&it.alias).is_some());
-    let unaffected = match hears_all {
-        true => "No statement fails or waits.",
-        false => {
-            "Some routers are down, or too old to report. At the others, no statement fails or waits."
-        }
+    let unaffected = if hears_all {
+        "No statement fails or waits."
+    } else {
+        "Some routers are down, or too old to report. At the others, no statement fails or waits."
     };
     let (title, summary) = match (verdict(impacts), problem) {
         _ if view.state().replica_sets.is_empty() => (

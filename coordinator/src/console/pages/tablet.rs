@@ -63,9 +63,10 @@ pub fn page(view: &View<'_>, alias: &TabletAlias) -> Option<Page> {
         title: headline(view.found.findings.iter().find(|it| it.subject == key))
             .unwrap_or_else(|| format!("{alias} is healthy")),
         summary: format!("The same in a terminal: `vtctl tablet show {alias}`."),
-        tools: match view.state().drains.contains_key(alias) {
-            true => button(view, "undrain", alias, "Undrain"),
-            false => button(view, "drain", alias, "Drain"),
+        tools: if view.state().drains.contains_key(alias) {
+            button(view, "undrain", alias, "Undrain")
+        } else {
+            button(view, "drain", alias, "Drain")
         },
         body: html! {
             p { "In replica set " (link("replica-set", &set.name)) }

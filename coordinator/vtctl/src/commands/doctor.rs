@@ -51,9 +51,10 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         )
     };
     output::print(global.output, &status.findings, |all| {
-        match all.is_empty() {
-            true => status.headline.clone(),
-            false => output::paragraphs(all, text),
+        if all.is_empty() {
+            status.headline.clone()
+        } else {
+            output::paragraphs(all, text)
         }
     })?;
     match status.count(Severity::Severe) {

@@ -111,13 +111,14 @@ pub async fn run(command: Command, global: &Global) -> anyhow::Result<()> {
         request_id: request_id(),
     };
     let written = client.call(request, AdminClient::set_drained).await?;
-    let primaries = match wait {
-        true => wait_until_moved(&mut client, global, &tablets, before).await?,
-        false => primaries(&mut client, &tablets)
+    let primaries = if wait {
+        wait_until_moved(&mut client, global, &tablets, before).await?
+    } else {
+        primaries(&mut client, &tablets)
             .await?
             .into_iter()
             .map(|it| it.alias)
-            .collect(),
+            .collect()
     };
     let answer = Drained {
         revision: written.revision,
@@ -183,9 +184,12 @@ async fn may_stop(
     };
     let may = objections.is_empty();
     let answer = serde_json::json!({ "host": host, "may_stop": may, "objections": objections });
-    output::print(global.output, &answer, |_| match may {
-        true => format!("yes: {host} may stop"),
-        false => format!("no: {}", objections.join("\nno: ")),
+    output::print(global.output, &answer, |_| {
+        if may {
+            format!("yes: {host} may stop")
+        } else {
+            format!("no: {}", objections.join("\nno: "))
+        }
     })?;
     anyhow::ensure!(
         may,

@@ -335,14 +335,14 @@ impl RestoreSummary {
                 it.id
             ),
         };
-        match self.restores.is_empty() {
-            true => "nothing was restored".to_owned(),
-            false => self
-                .restores
+        if self.restores.is_empty() {
+            "nothing was restored".to_owned()
+        } else {
+            self.restores
                 .iter()
                 .map(line)
                 .collect::<Vec<_>>()
-                .join("\n"),
+                .join("\n")
         }
     }
 }

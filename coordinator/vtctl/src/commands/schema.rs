@@ -244,9 +244,10 @@ impl Run<'_> {
         for warning in warnings {
             output::note(&format!("warning: {warning}"));
         }
-        let change = match self.arguments.no_wait {
-            true => fetch(&mut self.client, id).await?,
-            false => wait(&mut self.client, id, self.global.timeout_or(APPLY_TIMEOUT)).await?,
+        let change = if self.arguments.no_wait {
+            fetch(&mut self.client, id).await?
+        } else {
+            wait(&mut self.client, id, self.global.timeout_or(APPLY_TIMEOUT)).await?
         };
         (self.change.id, self.change.status, self.change.error) =
             (change.id, change.status, change.error);
@@ -279,19 +280,18 @@ impl Run<'_> {
             "workflow {name} copies the table; `vtctl workflow cancel {name}` cancels the change"
         ));
         let is_done = |it: &Workflow| *no_wait || it.record.switched || *postpone && it.is_ready();
-        match workflow::wait_settled(&mut self.client, self.global, &id, is_done)
+        if workflow::wait_settled(&mut self.client, self.global, &id, is_done)
             .await?
             .record
             .switched
         {
-            true => {
-                // Waits for the verification, as the next statement could change the table so it cannot be compared.
-                workflow::verified(&mut self.client, self.global, &id).await?;
-                output::note(&format!(
-                    "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"
-                ));
-            }
-            false => self.change.status = "pending",
+            // Waits for the verification, as the next statement could change the table so it cannot be compared.
+            workflow::verified(&mut self.client, self.global, &id).await?;
+            output::note(&format!(
+                "{name} has been altered; for a day, `vtctl workflow back {name}` reverts that"
+            ));
+        } else {
+            self.change.status = "pending"
         }
         self.change.workflows.push(name);
         Ok(())

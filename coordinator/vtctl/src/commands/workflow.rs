@@ -308,9 +308,10 @@ pub async fn wait_settled(
     is_done: impl FnMut(&Workflow) -> bool,
 ) -> Result<Workflow, Failure> {
     let workflow = wait(client, name, global.timeout, is_done).await?;
-    match workflow.record.switched {
-        true => settled(client, name).await,
-        false => Ok(workflow),
+    if workflow.record.switched {
+        settled(client, name).await
+    } else {
+        Ok(workflow)
     }
 }
 
@@ -371,11 +372,12 @@ async fn finish(
         }
         verified(client, global, &id).await?;
     };
-    match after.is_finished() {
-        true => Ok(after),
-        false => Err(Failure::new(
+    if after.is_finished() {
+        Ok(after)
+    } else {
+        Err(Failure::new(
             Kind::Failed,
             format!("workflow {name} switched meanwhile, so nothing was dropped"),
-        )),
+        ))
     }
 }

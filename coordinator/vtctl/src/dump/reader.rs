@@ -35,9 +35,10 @@ impl Dump {
             Form::Script { delimiter } => self.script(part, Splitter::new(delimiter), wants, visit),
             Form::Tabbed { table, bytes } => {
                 let goes_on = visit(Item::Database(table.schema.clone()), 1);
-                match goes_on && self.takes(Some(&table.schema)) && wants(&table.table) {
-                    true => rows(part, table, *bytes, visit),
-                    false => Ok(()),
+                if goes_on && self.takes(Some(&table.schema)) && wants(&table.table) {
+                    rows(part, table, *bytes, visit)
+                } else {
+                    Ok(())
                 }
             }
             Form::Counts(counts) => {

@@ -150,8 +150,9 @@ async fn run(
     wants_warning: bool,
 ) -> anyhow::Result<Option<String>> {
     session.send(settings, sql).await?;
-    match wants_warning {
-        true => session.first_warning(settings).await,
-        false => Ok(None),
+    if wants_warning {
+        session.first_warning(settings).await
+    } else {
+        Ok(None)
     }
 }

@@ -279,9 +279,10 @@ impl Cluster {
             id: index + 1,
             port: self.coordinator_port(index),
         };
-        match self.settings.changed_group.is_empty() {
-            true => (0..self.settings.coordinators).map(made).collect(),
-            false => self.settings.changed_group.clone(),
+        if self.settings.changed_group.is_empty() {
+            (0..self.settings.coordinators).map(made).collect()
+        } else {
+            self.settings.changed_group.clone()
         }
     }
 

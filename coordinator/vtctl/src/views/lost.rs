@@ -80,14 +80,16 @@ pub fn text(lost: &Lost) -> String {
             short_gtid(&kept.lost.gtids),
         ]
     };
-    let mut text = match lost.kept.is_empty() {
-        true => "no lost transactions are saved".to_owned(),
-        false => table(headers, lost.kept.iter().map(row)),
+    let mut text = if lost.kept.is_empty() {
+        "no lost transactions are saved".to_owned()
+    } else {
+        table(headers, lost.kept.iter().map(row))
     };
     for kept in &lost.kept {
-        let what = match kept.lost.readable {
-            true => "tail.txt has the rows",
-            false => "only the binary copy: use mysqlbinlog --verbose on tail.binlog",
+        let what = if kept.lost.readable {
+            "tail.txt has the rows"
+        } else {
+            "only the binary copy: use mysqlbinlog --verbose on tail.binlog"
         };
         let (tablet, directory) = (&kept.tablet, &kept.lost.directory);
         text.push_str(&format!(

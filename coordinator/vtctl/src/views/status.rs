@@ -80,9 +80,10 @@ pub fn worst<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<&'a 
 /// Appends the findings below a table or list.
 pub fn below<'a>(text: String, findings: impl IntoIterator<Item = &'a Finding>) -> String {
     let lines = Vec::from_iter(findings.into_iter().flat_map(finding_lines));
-    match lines.is_empty() {
-        true => text,
-        false => format!("{text}\n\n{}", lines.join("\n")),
+    if lines.is_empty() {
+        text
+    } else {
+        format!("{text}\n\n{}", lines.join("\n"))
     }
 }
 

@@ -100,8 +100,9 @@ fn in_words(user: &User) -> String {
     let words: Vec<String> = grants
         .map(|(place, rights)| format!("{rights} in {place}"))
         .collect();
-    match words.is_empty() {
-        true => "none".to_owned(),
-        false => words.join("; "),
+    if words.is_empty() {
+        "none".to_owned()
+    } else {
+        words.join("; ")
     }
 }

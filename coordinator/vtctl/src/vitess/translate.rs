@@ -86,15 +86,16 @@ fn move_tables(named: &Named<MoveTables>) -> Words {
                 named.target()?,
                 "--all",
             ];
-            match all_tables {
-                true => named.start(&words, exclude_tables.clone()),
-                false => named.start(
+            if all_tables {
+                named.start(&words, exclude_tables.clone())
+            } else {
+                named.start(
                     &words[..6],
                     tables
                         .iter()
                         .filter(|it| !exclude_tables.contains(it))
                         .cloned(),
-                ),
+                )
             }
         }
         MoveTables::Step(step) => named.step(step),

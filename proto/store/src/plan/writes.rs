@@ -61,15 +61,19 @@ impl Plan {
                 continue;
             }
             let start = store
-                .first_segment(stretch, |head| match backwards {
-                    true => head.after.contains(wanted),
-                    false => !common(&head.after, wanted).is_empty(),
+                .first_segment(stretch, |head| {
+                    if backwards {
+                        head.after.contains(wanted)
+                    } else {
+                        !common(&head.after, wanted).is_empty()
+                    }
                 })
                 .await?
                 .min(stretch.last());
-            let numbers: Vec<u64> = match backwards {
-                true => (stretch.first..=start).rev().take(budget).collect(),
-                false => (start..=stretch.last()).take(budget).collect(),
+            let numbers: Vec<u64> = if backwards {
+                (stretch.first..=start).rev().take(budget).collect()
+            } else {
+                (start..=stretch.last()).take(budget).collect()
             };
             budget -= numbers.len();
             let read = |number: u64| async move {
@@ -77,9 +81,10 @@ impl Plan {
                 let mut writes = transactions
                     .into_iter()
                     .filter(|it| is_write(it, schemas) && wanted.contains(&it.gtid));
-                Ok::<_, StoreError>(match backwards {
-                    true => writes.next_back(),
-                    false => writes.next(),
+                Ok::<_, StoreError>(if backwards {
+                    writes.next_back()
+                } else {
+                    writes.next()
                 })
             };
             let mut reads = stream::iter(numbers).map(read).buffered(INDEXES_AT_ONCE);

@@ -61,9 +61,10 @@ impl Revoked {
     /// Reads a peer's certificate, and fails if it is revoked.
     pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<Leaf, Error> {
         let leaf = Leaf::read(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        match self.contains(&leaf.identity.id) {
-            true => Err(CertificateError::Revoked.into()),
-            false => Ok(leaf),
+        if self.contains(&leaf.identity.id) {
+            Err(CertificateError::Revoked.into())
+        } else {
+            Ok(leaf)
         }
     }
 }

@@ -277,12 +277,13 @@ impl CaseComparison {
             return Ok((verdict(Verdict::Better), said));
         }
         Ok(
-            match self
+            if self
                 .in_other_orders(plain, expected, &found, tables)
                 .await?
             {
-                true => (verdict(Verdict::Better), said),
-                false => (Verdict::Wrong, said),
+                (verdict(Verdict::Better), said)
+            } else {
+                (Verdict::Wrong, said)
             },
         )
     }
@@ -414,9 +415,10 @@ pub fn with_values(sql: &str) -> String {
                     .strip_suffix(") in ")
                     .and_then(|it| it.rsplit('(').next());
                 let more = ", 1".repeat(row.map_or(0, |it| it.matches(',').count()));
-                text += &match more.is_empty() {
-                    true => "(1, 2)".to_owned(),
-                    false => format!("((1{more}), (2{more}))"),
+                text += &if more.is_empty() {
+                    "(1, 2)".to_owned()
+                } else {
+                    format!("((1{more}), (2{more}))")
                 };
             }
             _ => text += &rest[at..at + colons + length],

@@ -101,8 +101,9 @@ pub fn verdict(reach: &Reach<'_>, plan: &Json) -> Verdict {
         Reach::One(name) => keyspace == Some(name) && is_one,
         Reach::All(name) => keyspace == Some(name) && !is_one,
     };
-    match is_same && plan.is_object() {
-        true => Verdict::Same,
-        false => Verdict::Other,
+    if is_same && plan.is_object() {
+        Verdict::Same
+    } else {
+        Verdict::Other
     }
 }

@@ -73,9 +73,10 @@ impl<'a> Maker<'a> {
             Some(_) => row,
             None => (row + index / 3) % 5,
         };
-        match self.table.columns[index].1.starts_with("VAR") {
-            true => TEXTS[at],
-            false => NUMBERS[at],
+        if self.table.columns[index].1.starts_with("VAR") {
+            TEXTS[at]
+        } else {
+            NUMBERS[at]
         }
     }
 
@@ -130,9 +131,10 @@ impl<'a> Maker<'a> {
         });
         let mut parts: Vec<String> = columns.collect();
         parts.push(
-            match self.is_copied() {
-                true => "`row` INT INVISIBLE DEFAULT 0 PRIMARY KEY",
-                false => "`row` INT INVISIBLE AUTO_INCREMENT PRIMARY KEY",
+            if self.is_copied() {
+                "`row` INT INVISIBLE DEFAULT 0 PRIMARY KEY"
+            } else {
+                "`row` INT INVISIBLE AUTO_INCREMENT PRIMARY KEY"
             }
             .to_owned(),
         );

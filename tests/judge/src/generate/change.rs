@@ -67,9 +67,10 @@ impl Writer<'_> {
                     .map(|_| format!("({})", values().join(", ")))
                     .collect();
                 let list =
-                    match names.len() == table.columns.len() && names[0] == table.columns[0].name {
-                        true => String::new(),
-                        false => format!(" ({})", names.join(", ")),
+                    if names.len() == table.columns.len() && names[0] == table.columns[0].name {
+                        String::new()
+                    } else {
+                        format!(" ({})", names.join(", "))
                     };
                 format!("{verb} INTO {name}{list} VALUES {}", rows.join(", "))
             }
@@ -80,12 +81,13 @@ impl Writer<'_> {
             && self.dice.chance(30)
         {
             let name = other.name;
-            sql += &match self.dice.chance(50) {
-                true => format!(" ON DUPLICATE KEY UPDATE {name} = VALUES({name})"),
-                false => format!(
+            sql += &if self.dice.chance(50) {
+                format!(" ON DUPLICATE KEY UPDATE {name} = VALUES({name})")
+            } else {
+                format!(
                     " ON DUPLICATE KEY UPDATE {name} = {}",
                     self.dice.word(other.kind.values())
-                ),
+                )
             };
         }
         sql
@@ -108,13 +110,14 @@ impl Writer<'_> {
             .iter()
             .map(|it| it.name)
             .collect();
-        match self.dice.chance(15) {
-            true => format!(
+        if self.dice.chance(15) {
+            format!(
                 " ORDER BY {} DESC LIMIT {}",
                 keys.join(", "),
                 self.dice.below(4)
-            ),
-            false => String::new(),
+            )
+        } else {
+            String::new()
         }
     }
 
@@ -153,13 +156,14 @@ impl Writer<'_> {
         );
         let filter = self.filter(&others);
         let changed = self.dice.pick(&table.columns[table.primary_count..]);
-        match self.dice.chance(30) {
-            true => format!("DELETE c FROM {from} WHERE {filter}"),
-            false => format!(
+        if self.dice.chance(30) {
+            format!("DELETE c FROM {from} WHERE {filter}")
+        } else {
+            format!(
                 "UPDATE {from} SET c.{} = {} WHERE {filter}",
                 changed.name,
                 changed.value(&mut self.dice)
-            ),
+            )
         }
     }
 
@@ -181,9 +185,10 @@ impl Writer<'_> {
         let fields = self.fields_of(table, "");
         let key = self.key_condition(&fields).unwrap_or_default();
         let condition = self.condition(&fields, 0) + &self.first_rows(table);
-        match key.is_empty() {
-            true => format!("DELETE FROM {} WHERE {condition}", table.name),
-            false => format!("DELETE FROM {} WHERE {key} AND {condition}", table.name),
+        if key.is_empty() {
+            format!("DELETE FROM {} WHERE {condition}", table.name)
+        } else {
+            format!("DELETE FROM {} WHERE {key} AND {condition}", table.name)
         }
     }
 }

@@ -232,9 +232,10 @@ impl SeedComparison {
     /// Records a server crash. It counts as a wrong result, unless the original unsharded statement causes one too.
     pub fn died(&self, error: &anyhow::Error, report: &mut Report) {
         report.compared += 1;
-        match self.is_harmless {
-            true => self.tell(&format!("mysqld dies of {error}"), "", report),
-            false => report.add_open("one server dies of it", &error.to_string()),
+        if self.is_harmless {
+            self.tell(&format!("mysqld dies of {error}"), "", report)
+        } else {
+            report.add_open("one server dies of it", &error.to_string())
         }
     }
 

@@ -75,9 +75,10 @@ impl Writer<'_> {
                     .map(|it| format!("{it}{}", self.direction()))
                     .collect();
                 let order = places.join(", ");
-                match query.columns.is_empty() {
-                    true => query.sql,
-                    false => format!("{} ORDER BY {order}{}", query.sql, self.limit()),
+                if query.columns.is_empty() {
+                    query.sql
+                } else {
+                    format!("{} ORDER BY {order}{}", query.sql, self.limit())
                 }
             }
         }
@@ -116,20 +117,21 @@ impl Writer<'_> {
         if self.dice.chance(30) {
             conditions.push(self.condition(&fields, 0));
         }
-        let filter = match conditions.is_empty() {
-            true => String::new(),
-            false => format!(" WHERE {}", conditions.join(" AND ")),
+        let filter = if conditions.is_empty() {
+            String::new()
+        } else {
+            format!(" WHERE {}", conditions.join(" AND "))
         };
         let list = match self.dice.below(4) {
             0 => "COUNT(*)".to_owned(),
             1 => self.value(&fields, Class::Text, 0),
             _ => "*".to_owned(),
         };
-        let lock = match list == "*" && self.dice.chance(10) {
-            true => self
-                .dice
-                .word(&[" FOR UPDATE", " LOCK IN SHARE MODE", " FOR SHARE"]),
-            false => "",
+        let lock = if list == "*" && self.dice.chance(10) {
+            self.dice
+                .word(&[" FOR UPDATE", " LOCK IN SHARE MODE", " FOR SHARE"])
+        } else {
+            ""
         };
         format!("SELECT {list} FROM {from}{filter}{lock}")
     }
@@ -152,17 +154,19 @@ impl Writer<'_> {
             .map(|it| format!("c.{}", it.name))
             .collect();
         let (groups, join) = (groups.join(", "), self.dice.word(&["LEFT JOIN", "JOIN"]));
-        let order = match self.dice.chance(60) {
-            true => format!(
+        let order = if self.dice.chance(60) {
+            format!(
                 " ORDER BY {aggregate}{}, {groups}{}",
                 self.direction(),
                 self.limit()
-            ),
-            false => String::new(),
+            )
+        } else {
+            String::new()
         };
-        let filter = match self.dice.chance(30) {
-            true => format!(" WHERE {}", self.condition(&ones, 0)),
-            false => String::new(),
+        let filter = if self.dice.chance(30) {
+            format!(" WHERE {}", self.condition(&ones, 0))
+        } else {
+            String::new()
         };
         format!(
             "SELECT {list}, {aggregate} AS made FROM {} c {join} {} o ON {} = {}{filter} GROUP BY {groups}{order}",
@@ -185,13 +189,15 @@ impl Writer<'_> {
         let direction = self.direction();
         let keys = table.columns[..table.primary_count].iter();
         order.extend(keys.map(|it| format!("{}{direction}", it.name)));
-        let filter = match self.dice.chance(50) {
-            true => format!(" WHERE {}", self.condition(&fields, 1)),
-            false => String::new(),
+        let filter = if self.dice.chance(50) {
+            format!(" WHERE {}", self.condition(&fields, 1))
+        } else {
+            String::new()
         };
-        let list = match self.dice.chance(50) {
-            true => "*".to_owned(),
-            false => self.dice.pick(&fields).text.clone(),
+        let list = if self.dice.chance(50) {
+            "*".to_owned()
+        } else {
+            self.dice.pick(&fields).text.clone()
         };
         let limit = self.limit();
         let order = order.join(", ");
@@ -213,9 +219,10 @@ impl Writer<'_> {
         for _ in 0..self.dice.below(3) {
             conditions.push(self.condition(&fields, depth.min(2)));
         }
-        let filter = match conditions.is_empty() {
-            true => String::new(),
-            false => format!(" WHERE {}", conditions.join(" AND ")),
+        let filter = if conditions.is_empty() {
+            String::new()
+        } else {
+            format!(" WHERE {}", conditions.join(" AND "))
         };
         let tail = format!(" FROM {from}{filter}");
         match self.dice.below(100) {
@@ -253,9 +260,10 @@ impl Writer<'_> {
     /// Gives an expression an alias. Every column of a nested query needs a name.
     fn named(&mut self, text: String, index: usize) -> (String, String) {
         let name = format!("c{index}");
-        match self.dice.chance(50) {
-            true => (format!("{text} AS {name}"), name),
-            false => (format!("{text} {name}"), name),
+        if self.dice.chance(50) {
+            (format!("{text} AS {name}"), name)
+        } else {
+            (format!("{text} {name}"), name)
         }
     }
 

@@ -46,9 +46,10 @@ impl Writer<'_> {
     fn derived(&mut self, depth: usize) -> (String, Vec<Field>) {
         let mut classes: Vec<Class> = vec![self.class()];
         classes.push(Class::Number);
-        let query = match self.dice.chance(25) {
-            true => self.united_of(&classes, depth),
-            false => self.select(&[], depth, Some(&classes)),
+        let query = if self.dice.chance(25) {
+            self.united_of(&classes, depth)
+        } else {
+            self.select(&[], depth, Some(&classes))
         };
         let alias = self.alias();
         (format!("({}) {alias}", query.sql), fields(&query, &alias))
@@ -74,18 +75,17 @@ impl Writer<'_> {
         }
         let (mut sql, mut fields) = self.source(depth);
         for _ in 0..joins {
-            let (other, others) = match self.dice.chance(15) {
-                true => {
-                    let (one, ones) = self.source(0);
-                    let (two, twos) = self.source(0);
-                    let on = self.on(&ones, &twos);
-                    let kind = self.dice.word(&["JOIN", "LEFT JOIN"]);
-                    (
-                        format!("({one} {kind} {two} ON {on})"),
-                        [ones, twos].concat(),
-                    )
-                }
-                false => self.source(depth),
+            let (other, others) = if self.dice.chance(15) {
+                let (one, ones) = self.source(0);
+                let (two, twos) = self.source(0);
+                let on = self.on(&ones, &twos);
+                let kind = self.dice.word(&["JOIN", "LEFT JOIN"]);
+                (
+                    format!("({one} {kind} {two} ON {on})"),
+                    [ones, twos].concat(),
+                )
+            } else {
+                self.source(depth)
             };
             let kind = self.dice.word(&[
                 "JOIN",
@@ -101,15 +101,12 @@ impl Writer<'_> {
                 fields.iter().filter(is_it).count() == 1 && others.iter().filter(is_it).count() == 1
             };
             let common: Vec<Field> = fields.iter().filter(is_common).cloned().collect();
-            sql = match common.is_empty() || self.dice.chance(75) {
-                false => {
-                    let name = self.dice.pick(&common).name.clone();
-                    format!("{sql} {kind} {other} USING ({name})")
-                }
-                true => {
-                    let on = self.on(&fields, &others);
-                    format!("{sql} {kind} {other} ON {on}")
-                }
+            sql = if common.is_empty() || self.dice.chance(75) {
+                let on = self.on(&fields, &others);
+                format!("{sql} {kind} {other} ON {on}")
+            } else {
+                let name = self.dice.pick(&common).name.clone();
+                format!("{sql} {kind} {other} USING ({name})")
             };
             fields.extend(others);
         }
@@ -122,12 +119,13 @@ impl Writer<'_> {
         };
         let (ones, others) = (keys(left), keys(right));
         let by_key = !ones.is_empty() && !others.is_empty() && self.dice.chance(65);
-        let (one, other) = match by_key {
-            true => (
+        let (one, other) = if by_key {
+            (
                 self.dice.pick(&ones).clone(),
                 self.dice.pick(&others).clone(),
-            ),
-            false => (self.dice.pick(left).clone(), self.dice.pick(right).clone()),
+            )
+        } else {
+            (self.dice.pick(left).clone(), self.dice.pick(right).clone())
         };
         let mut on = format!("{} = {}", one.text, other.text);
         if self.dice.chance(25) {
@@ -192,9 +190,10 @@ impl Writer<'_> {
             // MySQL 9.7 crashes on some queries that have INTERSECT after another set operator.
             let known = operators.len() - number;
             let operator = self.dice.word(&operators[..known]);
-            query.sql = match self.dice.chance(30) {
-                true => format!("({}) {operator} ({})", query.sql, other.sql),
-                false => format!("{} {operator} {}", query.sql, other.sql),
+            query.sql = if self.dice.chance(30) {
+                format!("({}) {operator} ({})", query.sql, other.sql)
+            } else {
+                format!("{} {operator} {}", query.sql, other.sql)
             };
             if operator == "INTERSECT" {
                 break;
@@ -231,13 +230,14 @@ impl Writer<'_> {
         let value = self.value(&own, Class::Number, 0);
         let limit = self.dice.between(1, 4);
         let condition = self.condition(&own, 1);
-        match self.dice.chance(50) {
-            true => format!(
+        if self.dice.chance(50) {
+            format!(
                 "WITH RECURSIVE r (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < {limit}) SELECT r.n, {value} FROM r JOIN {from} WHERE {condition}"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "WITH RECURSIVE r (n, v) AS (SELECT 1, CAST({value} AS DECIMAL(30,3)) FROM {from} WHERE {condition} UNION ALL SELECT n + 1, v FROM r WHERE n < {limit}) SELECT n, COUNT(*), MAX(v) FROM r GROUP BY n"
-            ),
+            )
         }
     }
 }

@@ -203,9 +203,10 @@ fn table(form: &Form, dice: &mut Dice, has_vectors: bool) -> Table {
 impl Table {
     /// The table's name, qualified with its keyspace.
     pub fn path(&self) -> String {
-        match self.name.contains('.') {
-            true => self.name.to_owned(),
-            false => format!("judge.{}", self.name),
+        if self.name.contains('.') {
+            self.name.to_owned()
+        } else {
+            format!("judge.{}", self.name)
         }
     }
 

@@ -117,9 +117,10 @@ impl<'a> Run<'a> {
         self.report.changes += 1;
         self.report.failed += usize::from(expected.code().is_some());
         // The affected-row count of an ALTER depends on the server's algorithm, so it is not compared.
-        match sql.starts_with("ALTER") && expected.code() == found.code() {
-            true => self.report.compared += 1,
-            false => self.compare(sql, &expected, found),
+        if sql.starts_with("ALTER") && expected.code() == found.code() {
+            self.report.compared += 1
+        } else {
+            self.compare(sql, &expected, found)
         }
         self.count(kind, found);
         Ok(found.code().is_none())

@@ -93,9 +93,10 @@ impl Run<'_> {
     pub(super) async fn write(&mut self, table: &str) -> Result<()> {
         let rows = self.rows(table).await?;
         if rows.is_empty() || rows.len() < ROWS_MAX && self.dice.chance(25) {
-            match self.dice.chance(60) {
-                true => self.insert(table).await?,
-                false => self.insert_without_id(table).await?,
+            if self.dice.chance(60) {
+                self.insert(table).await?
+            } else {
+                self.insert_without_id(table).await?
             }
             return self.check(table).await;
         }
@@ -164,9 +165,10 @@ impl Run<'_> {
         if is_own {
             self.toggle_transaction().await?;
         }
-        let sql = match self.dice.chance(50) {
-            true => format!("DELETE FROM {table} WHERE id = {}", old[0]),
-            false => format!("UPDATE {table} SET code = {} WHERE id = {}", new[2], old[0]),
+        let sql = if self.dice.chance(50) {
+            format!("DELETE FROM {table} WHERE id = {}", old[0])
+        } else {
+            format!("UPDATE {table} SET code = {} WHERE id = {}", new[2], old[0])
         };
         self.change(WRITER, "SAVEPOINT", "SAVEPOINT here").await?;
         if self

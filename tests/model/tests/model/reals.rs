@@ -384,9 +384,10 @@ impl Reals {
             ScriptStep::Freeze(server) | ScriptStep::Thaw(server) => {
                 let real = &mut self.servers[server];
                 real.frozen = matches!(step, ScriptStep::Freeze(_));
-                real.signal(match real.frozen {
-                    true => Signal::SIGSTOP,
-                    false => Signal::SIGCONT,
+                real.signal(if real.frozen {
+                    Signal::SIGSTOP
+                } else {
+                    Signal::SIGCONT
                 });
             }
         }

@@ -63,9 +63,10 @@ impl Routing {
     fn check_placement(&mut self, snapshot: &RoutingSnapshot) -> Result<(), Violation> {
         let name = self.keyspace;
         let Some(keyspace) = snapshot.keyspace(name) else {
-            return match self.has_keyspace {
-                true => Err(format!("keyspace {name} is no longer published")),
-                false => Ok(()),
+            return if self.has_keyspace {
+                Err(format!("keyspace {name} is no longer published"))
+            } else {
+                Ok(())
             };
         };
         self.has_keyspace = true;

@@ -52,9 +52,10 @@ impl Agent {
     }
 
     pub fn step(&mut self, shared: &mut Shared) {
-        match shared.rng.random_bool(0.5) {
-            true => self.recover(shared),
-            false => self.clean(shared),
+        if shared.rng.random_bool(0.5) {
+            self.recover(shared)
+        } else {
+            self.clean(shared)
         }
     }
 

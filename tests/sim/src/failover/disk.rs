@@ -148,21 +148,23 @@ pub fn schedule(random: &mut Random, focus: Focus, hosts: usize, end_ms: u64) ->
         }
         let host = (!primary_only && random.chance(50))
             .then(|| random.between(0, hosts as u64 - 1) as usize);
-        let lasts_ms = match primary_only {
-            true => random.between(9_000, 12_000),
-            false => random.between(500, 12_000),
+        let lasts_ms = if primary_only {
+            random.between(9_000, 12_000)
+        } else {
+            random.between(500, 12_000)
         };
         let saturates = match focus {
             Focus::Saturation => true,
             Focus::Disks => false,
             _ => random.chance(33),
         };
-        let kind = match saturates {
-            true => Kind::Saturate { host },
-            false => Kind::BadDisk {
+        let kind = if saturates {
+            Kind::Saturate { host }
+        } else {
+            Kind::BadDisk {
                 host,
                 full: random.chance(50),
-            },
+            }
         };
         faults.push(Fault {
             at_ms,

@@ -485,9 +485,10 @@ fn deletions(random: &mut Random, losses: &[Fault]) -> Vec<Fault> {
         let end_ms = loss.at_ms + loss.lasts_ms;
         let mut at_ms = loss.at_ms + random.between(5_000, 12_000);
         while at_ms < end_ms {
-            let kind = match random.chance(20) {
-                true => Kind::KillPrimary,
-                false => Kind::DeleteTablet { host },
+            let kind = if random.chance(20) {
+                Kind::KillPrimary
+            } else {
+                Kind::DeleteTablet { host }
             };
             faults.push(Fault {
                 at_ms,

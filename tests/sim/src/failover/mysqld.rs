@@ -353,9 +353,10 @@ impl Mysqld {
                 idle_ms: is_client.then_some(0),
             },
         };
-        match self.run.has_idle_reader && self.has_next() {
-            true => vec![lock("SHARED_READ", true), lock("EXCLUSIVE", false)],
-            false => Vec::new(),
+        if self.run.has_idle_reader && self.has_next() {
+            vec![lock("SHARED_READ", true), lock("EXCLUSIVE", false)]
+        } else {
+            Vec::new()
         }
     }
 

@@ -232,9 +232,10 @@ impl World {
 
     /// The extra delay of a large transaction on a slow link. Its packets keep the connection alive meanwhile.
     fn delay_ms(&mut self) -> u64 {
-        match self.now_ms < self.network.slow_until_ms {
-            true => self.client_random.between(500, 4_000),
-            false => 0,
+        if self.now_ms < self.network.slow_until_ms {
+            self.client_random.between(500, 4_000)
+        } else {
+            0
         }
     }
 

@@ -33,9 +33,10 @@ impl World {
             return self.after(SERVES_WITHIN_MS * MS, happening);
         };
         let mut others = self.hosts.iter().filter(|other| other.id != id);
-        let instead = match self.hosts[host].leads() || !others.any(|other| other.leads()) {
-            true => Some("no other member leads"),
-            false => (told == now_told).then_some("the group takes no writes"),
+        let instead = if self.hosts[host].leads() || !others.any(|other| other.leads()) {
+            Some("no other member leads")
+        } else {
+            (told == now_told).then_some("the group takes no writes")
         };
         if let Some(instead) = instead {
             self.check(Err(format!("the disk of member {id} hangs, and {instead}")));

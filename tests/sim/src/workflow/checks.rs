@@ -34,21 +34,23 @@ pub fn copies_follow_the_log(server: &Server) -> Result<(), Violation> {
     let copied =
         gathered(server, &server.direction().1, is_settled).map_err(|it| format!("1: {it}"))?;
     let wanted = server.truth.iter().filter(|it| is_settled(*it.0));
-    match copied.iter().eq(wanted) {
-        true => Ok(()),
-        false => Err(format!(
+    if copied.iter().eq(wanted) {
+        Ok(())
+    } else {
+        Err(format!(
             "1: the copy has {copied:?}, and the original {:?}",
             server.truth
-        )),
+        ))
     }
 }
 
 /// Checks that acknowledged writes are in the tables in use. `switched` is the side after the last RENAME TABLE.
 pub fn writes_are_kept(server: &Server, switched: bool) -> Result<(), Violation> {
     let places = &server.places;
-    let (used, unused) = match switched {
-        true => (&places.new_homes, &places.old_homes),
-        false => (&places.old_homes, &places.new_homes),
+    let (used, unused) = if switched {
+        (&places.new_homes, &places.old_homes)
+    } else {
+        (&places.old_homes, &places.new_homes)
     };
     if server.table(&used[0]).is_none()
         || switched && places.is_sharding() && server.table(&unused[0]).is_some()
@@ -74,18 +76,20 @@ pub fn writes_are_kept(server: &Server, switched: bool) -> Result<(), Violation>
 }
 
 pub fn nothing_is_left(server: &Server, switched: bool) -> Result<(), Violation> {
-    let (number, wanted) = match switched {
-        true => (6, &server.places.new_homes),
-        false => (7, &server.places.old_homes),
+    let (number, wanted) = if switched {
+        (6, &server.places.new_homes)
+    } else {
+        (7, &server.places.old_homes)
     };
-    match server.schemas.keys().eq(BTreeSet::from_iter(wanted))
+    if server.schemas.keys().eq(BTreeSet::from_iter(wanted))
         && server.state.is_none()
         && !server.is_locked
     {
-        true => Ok(()),
-        false => Err(format!(
+        Ok(())
+    } else {
+        Err(format!(
             "{number}: the schemas {:?} are left",
             server.schemas.keys()
-        )),
+        ))
     }
 }

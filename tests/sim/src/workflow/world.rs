@@ -146,12 +146,13 @@ impl<'a> World<'a> {
         if self.primaries.iter().all(is_free) && !self.routers.iter().any(|it| it.0.holds) {
             self.free_at_ms = self.free_at_ms.max(self.now_ms);
         }
-        match self.now_ms > self.free_at_ms + HOLD_MS_MAX {
-            true => Err(format!(
+        if self.now_ms > self.free_at_ms + HOLD_MS_MAX {
+            Err(format!(
                 "5: writes have waited since {} ms",
                 self.free_at_ms
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -293,9 +294,10 @@ impl<'a> World<'a> {
             return Ok(());
         }
         let is_sharding = server.places.is_sharding();
-        let schemas = match routing.is_switched_to_shards {
-            true => server.places.new_homes.clone(),
-            false => server.places.old_homes.clone(),
+        let schemas = if routing.is_switched_to_shards {
+            server.places.new_homes.clone()
+        } else {
+            server.places.old_homes.clone()
         };
         if schemas.iter().any(|it| server.table(it).is_none()) {
             self.outcome.seen.writes_by_old_routing += 1;

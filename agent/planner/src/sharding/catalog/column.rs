@@ -113,15 +113,18 @@ impl Column {
         extra: &str,
     ) -> Self {
         let is_unsigned = column_type.contains("unsigned");
-        let integer = |bits: u32| match is_unsigned {
-            true => ColumnKind::Integer {
-                min: 0,
-                max: (1_i128 << bits) - 1,
-            },
-            false => ColumnKind::Integer {
-                min: -(1_i128 << (bits - 1)),
-                max: (1_i128 << (bits - 1)) - 1,
-            },
+        let integer = |bits: u32| {
+            if is_unsigned {
+                ColumnKind::Integer {
+                    min: 0,
+                    max: (1_i128 << bits) - 1,
+                }
+            } else {
+                ColumnKind::Integer {
+                    min: -(1_i128 << (bits - 1)),
+                    max: (1_i128 << (bits - 1)) - 1,
+                }
+            }
         };
         let kind = match data_type {
             "tinyint" => integer(8),

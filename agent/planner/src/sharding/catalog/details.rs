@@ -62,10 +62,11 @@ impl View {
             if !item.kind.is_name() || !is_dot(1) || *item.span.name_of(sql) != *schema.as_bytes() {
                 continue;
             }
-            match is_dot(3) {
+            if is_dot(3) {
                 // In a column reference the table name is enough, so drop the schema.
-                true => splices.replace(Span::new(item.span.start, query[at + 1].span.end), ""),
-                false => splices.replace(item.span, quoted(keyspace.as_bytes())),
+                splices.replace(Span::new(item.span.start, query[at + 1].span.end), "")
+            } else {
+                splices.replace(item.span, quoted(keyspace.as_bytes()))
             }
         }
         let whole = Span::new(query.first()?.span.start, query.last()?.span.end);

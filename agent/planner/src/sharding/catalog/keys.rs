@@ -53,9 +53,10 @@ impl Keys {
                 columns: Vec::new(),
                 is_plain: true,
             });
-            match column.is_empty() {
-                true => key.is_plain = false,
-                false => key.columns.push(column),
+            if column.is_empty() {
+                key.is_plain = false
+            } else {
+                key.columns.push(column)
             }
         }
         keys.unique = unique.into_values().collect();

@@ -383,10 +383,11 @@ impl<'s, 'a> Change<'s, 'a> {
         &self,
         rows: &[MatchedRow<'_>],
     ) -> Result<impl Iterator<Item = Vec<u8>>, Refusal> {
-        let count = match !self.asked.is_empty() && self.sets_unique()? {
+        let count = if !self.asked.is_empty() && self.sets_unique()? {
             // Change one row at a time, in order: each may need a unique value that an earlier one gives up.
-            true => 1,
-            false => KEYS_PER_STATEMENT,
+            1
+        } else {
+            KEYS_PER_STATEMENT
         };
         let mut batches = Vec::new();
         for group in self.groups(rows) {
@@ -436,9 +437,10 @@ impl<'s, 'a> Change<'s, 'a> {
             [only] => Some(only.asked),
             _ => None,
         };
-        let values = match self.asked.is_empty() || only.is_some() {
-            true => Vec::new(),
-            false => self.values(rows, &alias),
+        let values = if self.asked.is_empty() || only.is_some() {
+            Vec::new()
+        } else {
+            self.values(rows, &alias)
         };
         let is_joined = is_joined(statement, self.used);
         // Keep the WITH clause only if a remaining assignment has a subquery. The key condition does not need it.
@@ -446,9 +448,10 @@ impl<'s, 'a> Change<'s, 'a> {
             self.assigned.iter().enumerate().any(|(index, (_, value))| {
                 !self.asked.contains(&index) && has_subquery(tree, *value)
             });
-        let with = match is_joined || !reads {
-            true => b"",
-            false => text(|it| matches!(it, NodeKind::With { .. })),
+        let with = if is_joined || !reads {
+            b""
+        } else {
+            text(|it| matches!(it, NodeKind::With { .. }))
         };
         let changes = self.assigned.iter().enumerate();
         let changes = changes.map(|(index, (column, value))| {
@@ -461,9 +464,10 @@ impl<'s, 'a> Change<'s, 'a> {
             [&alias[..], b".", &quoted(column), b" = ", &value].concat()
         });
         let changes: Vec<_> = changes.collect();
-        let order = match self.asked.is_empty() && !is_joined {
-            true => text(|it| it == NodeKind::OrderBy),
-            false => b"",
+        let order = if self.asked.is_empty() && !is_joined {
+            text(|it| it == NodeKind::OrderBy)
+        } else {
+            b""
         };
         [
             with,

@@ -79,9 +79,10 @@ impl<'a> InsertRows<'a> {
         let row = |(index, node): (usize, NodeId)| {
             let values: Vec<NodeId> = tree.children(node).collect();
             // `()` is a row of defaults.
-            match values.len() == names.len() || values.is_empty() {
-                true => Ok(Row { node, values }),
-                false => Err(Refusal::ColumnCount(index + 1)),
+            if values.len() == names.len() || values.is_empty() {
+                Ok(Row { node, values })
+            } else {
+                Err(Refusal::ColumnCount(index + 1))
             }
         };
         let rows = tree.children(values).enumerate().map(row);

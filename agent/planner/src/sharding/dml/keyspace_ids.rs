@@ -96,12 +96,13 @@ fn found(
     for (index, row) in given.rows.iter().enumerate() {
         let value = given.literal(statement, row, column);
         let value = value.ok_or_else(|| Refusal::NoKey(column.clone()))?;
-        let value = match lookup.is_of_loose_text {
-            true => first_value(
+        let value = if lookup.is_of_loose_text {
+            first_value(
                 lookup,
                 &stored_literal(value, statement.options, ColumnKind::Text),
-            ),
-            false => Some(value.to_vec()),
+            )
+        } else {
+            Some(value.to_vec())
         };
         let value = value.unwrap_or_else(|| b"NULL".to_vec());
         values.push([format!("ROW({index}, ").as_bytes(), &value, b")"].concat());
@@ -177,9 +178,10 @@ fn verify(
     };
     let found = found(insert, vindex, given)?;
     let mut rows = found.iter().zip(ids).enumerate();
-    match rows.any(|(index, (found, id))| !found.contains(id) && !is_null(index)) {
-        true => construct(disagreement(vindex)),
-        false => Ok(()),
+    if rows.any(|(index, (found, id))| !found.contains(id) && !is_null(index)) {
+        construct(disagreement(vindex))
+    } else {
+        Ok(())
     }
 }
 

@@ -54,9 +54,10 @@ pub fn steps(insert: &Insert<'_, '_>, duplicate: &Duplicate) -> Result<Vec<Write
     };
     // Inserting the other row's lookup entry, which already exists, raises the warning.
     let entries = Vec::from_iter(entry(statement, vindex, &values, &duplicate.id)?);
-    let kind = match is_apart(statement, table, lookup) {
-        true => StepKind::Lookup,
-        false => StepKind::Statement,
+    let kind = if is_apart(statement, table, lookup) {
+        StepKind::Lookup
+    } else {
+        StepKind::Statement
     };
     let ignoring = insertion(lookup, table, entries)
         .map(|it| [b"INSERT IGNORE", &it["INSERT".len()..]].concat());

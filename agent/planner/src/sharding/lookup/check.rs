@@ -125,9 +125,10 @@ impl LookupCheck {
 
     /// The tables to page through. Orphans of a lookup that is not unique do no harm, and routers leave some on purpose.
     pub fn sides(&self) -> &'static [Side] {
-        match self.lookup.is_unique && self.compares_alike() {
-            true => &[Side::Owner, Side::Lookup],
-            false => &[Side::Owner],
+        if self.lookup.is_unique && self.compares_alike() {
+            &[Side::Owner, Side::Lookup]
+        } else {
+            &[Side::Owner]
         }
     }
 
@@ -253,24 +254,24 @@ impl LookupCheck {
     /// The query for owner rows in `from`: all with these values if the lookup is unique, or else the same rows again.
     pub fn owners_of(&self, from: &str, rows: &[CheckedRow]) -> String {
         let values = Vec::from_iter(rows.iter().map(|it| it.values.clone()));
-        let filter = match self.lookup.is_unique {
-            true => any_of(&self.names(Side::Owner), &values),
-            false => {
-                // Use OR: in `(a, b) IN (...)`, MySQL does not match a number with an ENUM member.
-                let keys = rows
-                    .iter()
-                    .map(|it| any_of(&self.tables[0].key, std::slice::from_ref(&it.key)));
-                Vec::from_iter(keys).join(" OR ")
-            }
+        let filter = if self.lookup.is_unique {
+            any_of(&self.names(Side::Owner), &values)
+        } else {
+            // Use OR: in `(a, b) IN (...)`, MySQL does not match a number with an ENUM member.
+            let keys = rows
+                .iter()
+                .map(|it| any_of(&self.tables[0].key, std::slice::from_ref(&it.key)));
+            Vec::from_iter(keys).join(" OR ")
         };
         self.query(Side::Owner, from, &filter, &values)
     }
 
     /// The owner's shards that must be read with locks to recheck suspect rows from `shard`.
     pub fn shards_to_lock(&self, shard: &str) -> Vec<String> {
-        match self.lookup.is_unique {
-            true => self.tables[0].shards(),
-            false => vec![shard.to_owned()],
+        if self.lookup.is_unique {
+            self.tables[0].shards()
+        } else {
+            vec![shard.to_owned()]
         }
     }
 
@@ -348,9 +349,10 @@ impl LookupCheck {
         }
         if !missing.is_empty() {
             let names = list(&Vec::from_iter(columns(&self.lookup).map(str::to_owned)));
-            let shared = match self.lookup.is_unique {
-                true => String::new(),
-                false => format!(" ON DUPLICATE KEY UPDATE {to} = {to}"),
+            let shared = if self.lookup.is_unique {
+                String::new()
+            } else {
+                format!(" ON DUPLICATE KEY UPDATE {to} = {to}")
             };
             all.push(format!(
                 "INSERT INTO {table} ({names}) VALUES {}{shared}",

@@ -110,12 +110,13 @@ pub fn check_copy<'v>(
         .iter()
         .any(|it| definition.contains(it));
     let empty = string("utf8mb4", b"").into_bytes();
-    match definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
-        true => construct(format!(
+    if definition.starts_with("enum(") && !has_empty && values.any(|it| it == empty) {
+        construct(format!(
             "copying rows between shards when their ENUM column {} holds the error value ''; correct those rows first",
             column.name
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

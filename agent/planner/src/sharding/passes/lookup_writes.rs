@@ -180,13 +180,12 @@ impl<'s, 'a> LookupUpdate<'s, 'a> {
                 None => self.old_value(row, it),
             });
             let after = entry(statement, vindex, &after.collect::<Vec<_>>(), &id)?;
-            match before == after {
-                true => changes.kept.extend(before.and_then(|mut it| it.pop())),
-                false => {
-                    changes.gone.extend(before);
-                    changes.leaving.push(row);
-                    changes.new.extend(after);
-                }
+            if before == after {
+                changes.kept.extend(before.and_then(|mut it| it.pop()))
+            } else {
+                changes.gone.extend(before);
+                changes.leaving.push(row);
+                changes.new.extend(after);
             }
         }
         Ok(changes)

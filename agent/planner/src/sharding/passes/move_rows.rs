@@ -36,9 +36,10 @@ pub fn run(statement: &Statement<'_>, all: &[RoutedTable<'_>]) -> PassResult {
         let before = change.id(&row)?;
         let after = change.new_id(&row)?;
         let place = |id| owners(used, Destination::One(id));
-        match place(before) == place(after) {
-            true => staying.push(row),
-            false => moving.push(row),
+        if place(before) == place(after) {
+            staying.push(row)
+        } else {
+            moving.push(row)
         }
     }
     if !moving.is_empty() {

@@ -31,16 +31,18 @@ pub fn named_locks<'a>(statement: &Statement<'a>, all: &mut [RoutedTable<'a>]) -
     let mut called = calls
         .filter_map(|it| tree.children(it).next())
         .map(|it| statement.text(it));
-    match sets.any(|it| Some(it) != first)
+    if sets.any(|it| Some(it) != first)
         && called.any(|name| {
             FUNCTIONS
                 .iter()
                 .any(|it| it.as_bytes().eq_ignore_ascii_case(name))
-        }) {
-        true => construct(
+        })
+    {
+        construct(
             "GET_LOCK() or another named-lock function in a query of tables on several replica sets; call it in a SELECT without FROM",
-        ),
-        false => Ok(Unchanged),
+        )
+    } else {
+        Ok(Unchanged)
     }
 }
 

@@ -123,11 +123,12 @@ fn id_of(insert: &Insert<'_, '_>, value: NodeId, kind: Option<ColumnKind>) -> Id
         // The value is not a number: MySQL stores it as text, or returns error 1366.
         return Id::Given(0);
     }
-    let key = match is_word {
-        true => Key::Integer(0),
-        false => statement
+    let key = if is_word {
+        Key::Integer(0)
+    } else {
+        statement
             .literals()
-            .read(value, kind.unwrap_or(ColumnKind::ANY_INTEGER)),
+            .read(value, kind.unwrap_or(ColumnKind::ANY_INTEGER))
     };
     match key {
         Key::Null => Id::Missing,

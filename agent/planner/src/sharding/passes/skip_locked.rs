@@ -277,8 +277,9 @@ impl<'a> Queue<'_, 'a> {
 
 /// How many rows a round tries to lock. A late round may lock too many: at most an eighth of those that were skipped.
 fn batch_size(round: usize, missing: usize, skipped: usize) -> usize {
-    match round < EXACT_ROUNDS {
-        true => missing,
-        false => missing.max(skipped / 8).min(KEYS_MAX),
+    if round < EXACT_ROUNDS {
+        missing
+    } else {
+        missing.max(skipped / 8).min(KEYS_MAX)
     }
 }

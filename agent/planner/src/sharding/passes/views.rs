@@ -76,12 +76,13 @@ fn check_strings(
             || options.charset != ClientCharset::AsciiSafe && !text.is_ascii()
     };
     let mut strings = Lexer::new(&view.query, &usual).filter(|it| it.kind == TokenKind::Text);
-    match strings.any(|it| is_misread(it.span.of(&view.query))) {
-        true => construct(format!(
+    if strings.any(|it| is_misread(it.span.of(&view.query))) {
+        construct(format!(
             "reading view {} in a session that would misread its string literals; use the character set utf8mb4, without NO_BACKSLASH_ESCAPES",
             String::from_utf8_lossy(&table.name)
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

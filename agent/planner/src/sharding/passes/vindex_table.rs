@@ -71,14 +71,15 @@ fn answer(
         });
         [b"SELECT ", &items.collect::<Vec<_>>().join(&b", "[..])[..]].concat()
     };
-    let sql = match found.rows.is_empty() {
-        true => [&select(&vec![None; found.columns.len()])[..], b" LIMIT 0"].concat(),
-        false => found
+    let sql = if found.rows.is_empty() {
+        [&select(&vec![None; found.columns.len()])[..], b" LIMIT 0"].concat()
+    } else {
+        found
             .rows
             .iter()
             .map(select)
             .collect::<Vec<_>>()
-            .join(&b" UNION ALL "[..]),
+            .join(&b" UNION ALL "[..])
     };
     Ok(Route::One(Part::new(home.set, home.schema.clone(), sql)))
 }

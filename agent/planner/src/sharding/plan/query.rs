@@ -142,11 +142,12 @@ impl Query {
 
     /// Wraps the query's planned SQL so that it returns only column definitions, and no rows.
     pub fn description(&self, text: &[u8]) -> Vec<u8> {
-        match self.is_nested {
+        if self.is_nested {
             // MySQL 8.0.26 does not accept a second LIMIT around such a query.
-            true => [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat(),
+            [b"SELECT * FROM ", &self.derived(text)[..], b" LIMIT 0"].concat()
+        } else {
             // Avoid a derived table: one without FROM would be evaluated, with side effects such as `@n := @n + 1`.
-            false => [b"(", text, b"\n) LIMIT 0"].concat(),
+            [b"(", text, b"\n) LIMIT 0"].concat()
         }
     }
 

@@ -63,9 +63,10 @@ impl<'a> Shipment<'a> {
             self.put(at, column, &value).map_err(inexact)?;
             self.document.push(b",");
         }
-        match zeros.contains(&1) {
-            true => self.document.push(format!("[{zeros:?}]]").as_bytes()),
-            false => self.document.push(b"null]"),
+        if zeros.contains(&1) {
+            self.document.push(format!("[{zeros:?}]]").as_bytes())
+        } else {
+            self.document.push(b"null]")
         }
         self.rows += 1;
         Ok(())

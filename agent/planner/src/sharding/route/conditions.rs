@@ -124,9 +124,10 @@ fn is_closed(choices: &Choices<'_>) -> bool {
 
 /// Combines two conditions with AND. Different keys for one column may be equal by collation, so one of them is kept.
 fn both<'a>(one: Choices<'a>, other: Choices<'a>) -> Choices<'a> {
-    let (few, many) = match one.len() <= other.len() {
-        true => (one, other),
-        false => (other, one),
+    let (few, many) = if one.len() <= other.len() {
+        (one, other)
+    } else {
+        (other, one)
     };
     if is_closed(&few) {
         return few;

@@ -132,12 +132,13 @@ impl Lookup {
         splices.insert(tree.span(own).start, before);
         // Replace the name instead of inserting after it: an insertion at a clause's end would survive replacing the
         // clause.
-        match self.is_item {
-            true => splices.insert(tree.span(own).end, after),
-            false => splices.replace(
+        if self.is_item {
+            splices.insert(tree.span(own).end, after)
+        } else {
+            splices.replace(
                 tree.span(name),
                 [statement.text(name), after.as_bytes()].concat(),
-            ),
+            )
         }
     }
 

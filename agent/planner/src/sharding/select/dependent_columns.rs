@@ -199,12 +199,11 @@ impl<'s, 'a> Dependents<'s, 'a> {
                 names.column(*key).map(|it| it.owner) == Some(Owner::Table(table))
                     && name.is_some_and(|it| it.eq_ignore_ascii_case(column.name.as_bytes()))
             });
-            match is_key || self.group_by((table, column), keys, splices) {
-                true => text,
-                false => {
-                    let name = quoted(column.name.as_bytes());
-                    [b"ANY_VALUE(", &text[..], b") AS ", &name].concat()
-                }
+            if is_key || self.group_by((table, column), keys, splices) {
+                text
+            } else {
+                let name = quoted(column.name.as_bytes());
+                [b"ANY_VALUE(", &text[..], b") AS ", &name].concat()
             }
         });
         let items: Vec<_> = items.collect();

@@ -71,9 +71,10 @@ pub fn find(listing: &Listing<'_, '_>) -> Result<Option<Bounds>, Refusal> {
     statement.questions.snapshot()?;
     let skips = page.offset >= worthwhile;
     let end = page.end().div_ceil(shards);
-    let offset = match skips {
-        true => (page.offset / shards).min(end - 1),
-        false => end - 1,
+    let offset = if skips {
+        (page.offset / shards).min(end - 1)
+    } else {
+        end - 1
     };
     let count = end - offset;
     let probe = probe(listing, &sort, Page { offset, count })?;
@@ -100,17 +101,19 @@ fn probe(
     sort: &SortColumn<'_>,
     rows: Page,
 ) -> Result<Extremes, Refusal> {
-    let (direction, first, last) = match sort.descends {
-        true => (" DESC", "MAX(v)", "MIN(v)"),
-        false => ("", "MIN(v)", "MAX(v)"),
+    let (direction, first, last) = if sort.descends {
+        (" DESC", "MAX(v)", "MIN(v)")
+    } else {
+        ("", "MIN(v)", "MAX(v)")
     };
     let tail = format!(
         " ORDER BY {}{direction} LIMIT {}, {}",
         sort.name, rows.offset, rows.count
     );
-    let form = match sort.is_date() {
-        true => Form::DateTime,
-        false => sort.column.form.clone(),
+    let form = if sort.is_date() {
+        Form::DateTime
+    } else {
+        sort.column.form.clone()
     };
     let results = [
         (sort.bound(first), form.clone()),
@@ -264,9 +267,10 @@ impl<'a> SortColumn<'a> {
             .map(|it| format!("{name} {operator} {it}"))
             .collect();
         // NULL sorts as the smallest value.
-        match self.column.is_nullable && operator.starts_with('<') {
-            true => format!("({} OR {name} IS NULL)", all.join(connective)),
-            false => format!("({})", all.join(connective)),
+        if self.column.is_nullable && operator.starts_with('<') {
+            format!("({} OR {name} IS NULL)", all.join(connective))
+        } else {
+            format!("({})", all.join(connective))
         }
     }
 }

@@ -231,9 +231,10 @@ impl<'s, 'a> Pushdown<'s, 'a> {
             .find_map(|finishes| {
                 (self.keys, self.finished) = Default::default();
                 (self.partials, self.splices) = Default::default();
-                match finishes {
-                    true => self.finish_in_shards()?,
-                    false => self.split()?,
+                if finishes {
+                    self.finish_in_shards()?
+                } else {
+                    self.split()?
                 }
                 let source = self.source(set)?;
                 let mut splices = self.splices.take();

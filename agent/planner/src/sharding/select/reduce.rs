@@ -245,9 +245,10 @@ impl<'s, 'a> Reducer<'s, 'a> {
     /// How many keys are worth sending along an edge. Each is looked up in all the target's shards, unless it is their sharding key.
     fn keys_max(&self, edge: &Edge<'_>) -> u64 {
         let target = &self.all[edge.target.table];
-        let lookups = match sharding_key_of(target, edge.target.column).is_some() {
-            true => 1,
-            false => target.shards.len().max(1) as u64,
+        let lookups = if sharding_key_of(target, edge.target.column).is_some() {
+            1
+        } else {
+            target.shards.len().max(1) as u64
         };
         let most = self.limits.keys_max as u64;
         match self.sizes[edge.target.table].filter(|it| {

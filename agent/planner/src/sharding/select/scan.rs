@@ -64,9 +64,10 @@ impl<'s, 'a> Scan<'s, 'a> {
             tree.kind(tree.root()),
             NodeKind::Insert { .. } | NodeKind::Update { .. } | NodeKind::Delete { .. }
         );
-        match self.lock.is_empty() && !inline && is_write && catalog.locks_sources() {
-            true => b" FOR SHARE",
-            false => &self.lock,
+        if self.lock.is_empty() && !inline && is_write && catalog.locks_sources() {
+            b" FOR SHARE"
+        } else {
+            &self.lock
         }
     }
 

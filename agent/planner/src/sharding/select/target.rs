@@ -201,12 +201,11 @@ fn put_locks(
             let own = name.last().map(|it| tree.span(it)).unwrap_or_default();
             table.alias.unwrap_or(own).of(sql)
         });
-        match kept.is_empty() {
-            true => splices.replace(tree.span(lock), Vec::new()),
-            false => {
-                let names = names.collect::<Vec<_>>().join(&b", "[..]);
-                splices.replace(Span::new(first.start, last.end), names);
-            }
+        if kept.is_empty() {
+            splices.replace(tree.span(lock), Vec::new())
+        } else {
+            let names = names.collect::<Vec<_>>().join(&b", "[..]);
+            splices.replace(Span::new(first.start, last.end), names);
         }
     }
 }

@@ -119,9 +119,10 @@ impl<'a> Literals<'a> {
         let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..])
             && text.len() < DIGITS_MAX
             && text.iter().all(u8::is_ascii_digit);
-        let mut key = match is_plain && kind.is_string() {
-            true => Key::Text(text.into()),
-            false => self.read(node, kind),
+        let mut key = if is_plain && kind.is_string() {
+            Key::Text(text.into())
+        } else {
+            self.read(node, kind)
         };
         if let (Key::Text(text), ColumnKind::FixedBinary(length)) = (&mut key, kind)
             && text.len() < length
@@ -264,9 +265,10 @@ fn joined(text: &[u8], options: &LexOptions) -> Option<(Vec<u8>, bool)> {
 }
 
 fn within(number: i128, min: i128, max: i128) -> Key<'static> {
-    match (min..=max).contains(&number) {
-        true => Key::Integer(number),
-        false => Key::Nowhere,
+    if (min..=max).contains(&number) {
+        Key::Integer(number)
+    } else {
+        Key::Nowhere
     }
 }
 

@@ -49,9 +49,10 @@ pub fn renamed(sql: &[u8], tree: &Tree, names: &Names, renames: &[Rename]) -> Ve
                 [b" AS ", &quoted(&called)[..]].concat(),
             );
         }
-        let prefix = match gets_alias || table.alias.is_some() {
-            true => quoted(&called),
-            false => whole,
+        let prefix = if gets_alias || table.alias.is_some() {
+            quoted(&called)
+        } else {
+            whole
         };
         let is_it = |path: &[Span]| match path {
             [own] => own.name_of(sql) == called,

@@ -65,13 +65,14 @@ impl DdlRun<'_, '_> {
     pub(super) async fn retype_lookups(&mut self, table: &[u8]) -> Result<Changes, Failure> {
         let mut total = Changes::default();
         for (sql, is_own) in self.inspector()?.lookup_changes(table).await? {
-            let reason = match is_own {
-                true => match Box::pin(run_own_ddl(self.executor, &sql)).await {
+            let reason = if is_own {
+                match Box::pin(run_own_ddl(self.executor, &sql)).await {
                     Ok(()) => continue,
                     Err(Failure::Answer(error)) => format!(" ({error})"),
                     Err(failure) => return Err(failure),
-                },
-                false => String::new(),
+                }
+            } else {
+                String::new()
             };
             let sql = String::from_utf8_lossy(&sql);
             total.add(warning(&format!(

@@ -70,11 +70,12 @@ impl DdlPlanner<'_> {
             .filter(|at| query.items[*at].kind.is_name());
         let like = ddl.like.iter().map(|it| it.name.bytes.clone());
         let mut names = in_query.map(|at| query.name(at)).chain(like);
-        match names.any(|name| known.iter().any(|it| it.name == name)) {
-            true => Err(RouterError::construct(
+        if names.any(|name| known.iter().any(|it| it.name == name)) {
+            Err(RouterError::construct(
                 "creating a table from a temporary one; list its columns, and fill it with INSERT ... SELECT",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -79,9 +79,10 @@ impl Packed {
             }
             ready!(polled)?;
             if chunk.filled().is_empty() {
-                return Poll::Ready(match self.wire.is_empty() {
-                    true => Ok(()),
-                    false => Err(io::ErrorKind::UnexpectedEof.into()),
+                return Poll::Ready(if self.wire.is_empty() {
+                    Ok(())
+                } else {
+                    Err(io::ErrorKind::UnexpectedEof.into())
                 });
             }
             self.wire.extend_from_slice(chunk.filled());
@@ -110,9 +111,10 @@ impl Packed {
 
     /// Charges the buffered bytes, plus `more`, to the memory budget.
     fn hold(&mut self, more: usize) -> io::Result<()> {
-        match self.memory.hold(self.wire.len() + self.plain.len() + more) {
-            true => Ok(()),
-            false => Err(io::ErrorKind::OutOfMemory.into()),
+        if self.memory.hold(self.wire.len() + self.plain.len() + more) {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::OutOfMemory.into())
         }
     }
 

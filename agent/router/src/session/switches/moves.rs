@@ -90,11 +90,10 @@ impl SwitchFollower<'_> {
         drop(written);
         self.state.forget_places();
         // An unsharded keyspace cannot continue a transaction on another server, and an older snapshot may lack rows.
-        let must_end = match self.state.is_in_transaction() {
-            true => {
-                !is_sharded(keyspace) || self.transaction.may_miss_rows_at(self.state, &handover.to)
-            }
-            false => self.may_be_in_transaction() && self.is_connected_to(&handover.to),
+        let must_end = if self.state.is_in_transaction() {
+            !is_sharded(keyspace) || self.transaction.may_miss_rows_at(self.state, &handover.to)
+        } else {
+            self.may_be_in_transaction() && self.is_connected_to(&handover.to)
         };
         if must_end {
             self.known.switched.push(keyspace.name.to_string());

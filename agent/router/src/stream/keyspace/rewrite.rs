@@ -322,9 +322,10 @@ RouterError::Stream(format!(
         }
         self.send(feed)?;
         self.open = Transaction::default();
-        match self.offset > FILE_BYTES_MAX {
-            true => self.begin_file(feed),
-            false => Ok(()),
+        if self.offset > FILE_BYTES_MAX {
+            self.begin_file(feed)
+        } else {
+            Ok(())
         }
     }
 }

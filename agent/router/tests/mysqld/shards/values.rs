@@ -92,9 +92,10 @@ async fn each(testbed: &mut Testbed, all: &[&str]) {
 fn shown(samples: &Samples) -> String {
     let definition = samples.definition();
     let list = samples.names().into_iter().map(|it| {
-        match definition.contains(&format!("{it} INT(6) ZEROFILL")) {
-            true => format!("{it} + 0"),
-            false => it,
+        if definition.contains(&format!("{it} INT(6) ZEROFILL")) {
+            format!("{it} + 0")
+        } else {
+            it
         }
     });
     list.collect::<Vec<_>>().join(", ")

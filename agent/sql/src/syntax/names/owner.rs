@@ -17,9 +17,10 @@ impl Walker<'_> {
         }
         self.doubt.set(false);
         let owner = self.find_owner(column, block, clause);
-        match self.comparisons.get() == 0 || self.doubt.get() {
-            true => Owner::Unknown,
-            false => owner,
+        if self.comparisons.get() == 0 || self.doubt.get() {
+            Owner::Unknown
+        } else {
+            owner
         }
     }
 

@@ -321,23 +321,24 @@ impl<'a> Walker<'a> {
                 name,
             };
         }
-        let common = match self.commons.is_empty() {
-            true => None,
-            false => self
-                .commons
-                .get(&name.name_of(self.sql).to_ascii_lowercase()),
+        let common = if self.commons.is_empty() {
+            None
+        } else {
+            self.commons
+                .get(&name.name_of(self.sql).to_ascii_lowercase())
         };
         let Some(common) = common.and_then(|same| same.last()) else {
             return Source::Stored { schema: None, name };
         };
         let defined = self.first_child(common.definition);
         let is_same = |id: NodeId| self.tree.span(id).name_of(self.sql) == name.name_of(self.sql);
-        match defined.is_some_and(is_same) {
-            true => Source::Query {
+        if defined.is_some_and(is_same) {
+            Source::Query {
                 definition: common.definition,
                 first: common.first,
-            },
-            false => Source::Unclear { name },
+            }
+        } else {
+            Source::Unclear { name }
         }
     }
 

@@ -44,9 +44,10 @@ pub fn grouped(tree: &Tree, sql: &str, id: NodeId) -> String {
         }
     }
     text.push_str(&sql[at..span.end]);
-    match is_operation(kind) {
-        true => format!("({text})"),
-        false => text,
+    if is_operation(kind) {
+        format!("({text})")
+    } else {
+        text
     }
 }
 

@@ -141,9 +141,10 @@ impl Described<'_> {
         let show =
             |column: ColumnName| format!("{}.{}", self.name(column.table), self.text(column.name));
         let origin = self.names.origin(self.tree, self.sql.as_bytes(), column);
-        match origin == column {
-            true => show(column),
-            false => format!("{} (a copy of {})", show(column), show(origin)),
+        if origin == column {
+            show(column)
+        } else {
+            format!("{} (a copy of {})", show(column), show(origin))
         }
     }
 }

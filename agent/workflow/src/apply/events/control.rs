@@ -86,11 +86,12 @@ impl Control {
             values: values.unwrap_or_default(),
         };
         // With an older order, a server could hide or reopen shards that have switched since.
-        match control.get(ORDER).map_or(0, number) > job.workflow.order {
-            true => Err(Error::Temporary(
+        if control.get(ORDER).map_or(0, number) > job.workflow.order {
+            Err(Error::Temporary(
                 "this server has acted on a newer order than the coordinators have; were they restored from an old backup?".to_owned(),
-            )),
-            false => Ok(control),
+            ))
+        } else {
+            Ok(control)
         }
     }
 
@@ -152,9 +153,10 @@ impl Control {
 
     /// Records the switch order. This must precede any report that lets the coordinator switch.
     pub async fn note_switch(&mut self, job: &Job) -> Result<()> {
-        match self.get(ORDER).map(number) == Some(job.workflow.order) {
-            true => Ok(()),
-            false => self.set(ORDER, &job.workflow.order).await,
+        if self.get(ORDER).map(number) == Some(job.workflow.order) {
+            Ok(())
+        } else {
+            self.set(ORDER, &job.workflow.order).await
         }
     }
 }

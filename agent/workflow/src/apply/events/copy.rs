@@ -37,9 +37,10 @@ pub fn copied(schema: &str) -> String {
 }
 
 pub fn copy_of(table: &Table, schema: &str, is_parked: bool) -> Table {
-    let name = match is_parked {
-        true => parked_name(table.name.as_bytes()),
-        false => table.name.clone(),
+    let name = if is_parked {
+        parked_name(table.name.as_bytes())
+    } else {
+        table.name.clone()
     };
     Table {
         schema: schema.to_owned(),

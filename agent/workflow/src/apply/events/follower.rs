@@ -141,11 +141,12 @@ impl Follower {
                 .await?;
             self.committed = self.source.executed().await?;
         }
-        match self.committed.contains(gtid) {
-            true => Ok(()),
-            false => Err(Error::Temporary(
+        if self.committed.contains(gtid) {
+            Ok(())
+        } else {
+            Err(Error::Temporary(
                 "the other primary is waiting for its replicas".to_owned(),
-            )),
+            ))
         }
     }
 

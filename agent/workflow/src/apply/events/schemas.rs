@@ -43,11 +43,12 @@ impl Session {
         let tables = self.moving_tables(job, schema).await?;
         let is_closed = tables.iter().any(|it| it.name.starts_with(PARKED_PREFIX))
             || job.tables().is_some() && tables.is_empty();
-        match is_closed {
-            true => Err(Error::Temporary(format!(
+        if is_closed {
+            Err(Error::Temporary(format!(
                 "the tables of {schema} are closed for a switch"
-            ))),
-            false => Ok(tables),
+            )))
+        } else {
+            Ok(tables)
         }
     }
 
@@ -126,12 +127,12 @@ impl Session {
                 .then(|| format!("{} TO {}", both[0], both[1]))
         };
         let renames = joined(names.iter().filter_map(rename), ", ");
-        match renames.is_empty() {
-            true => Ok(()),
-            false => self
-                .run(&format!("{mark}RENAME TABLE {renames}"))
+        if renames.is_empty() {
+            Ok(())
+        } else {
+            self.run(&format!("{mark}RENAME TABLE {renames}"))
                 .await
-                .map(drop),
+                .map(drop)
         }
     }
 

@@ -97,9 +97,10 @@ pub async fn take(process: &mut Process, kind: &impl MoveKind, mut job: Job) -> 
         follower,
         tables,
     };
-    match taker.job.is_cleaning() {
-        true => Box::pin(taker.compare_again()).await,
-        false => Box::pin(taker.follow()).await,
+    if taker.job.is_cleaning() {
+        Box::pin(taker.compare_again()).await
+    } else {
+        Box::pin(taker.follow()).await
     }
 }
 

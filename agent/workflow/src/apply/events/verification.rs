@@ -35,9 +35,10 @@ impl Control {
 
     pub async fn set_verdict(&mut self, job: &Job, outcome: Verification) -> Result<()> {
         let verdict = Verdict::new(&job.round(), outcome);
-        match self.verdict().as_ref() == Some(&verdict) {
-            true => Ok(()),
-            false => self.set(VERDICT, &verdict).await,
+        if self.verdict().as_ref() == Some(&verdict) {
+            Ok(())
+        } else {
+            self.set(VERDICT, &verdict).await
         }
     }
 }

@@ -120,9 +120,10 @@ impl KeySet for ChangedKeys {
         if self.memory.insert((flow, key)) {
             self.bytes += bytes;
         }
-        match self.bytes > MEMORY_MAX {
-            true => self.spill(),
-            false => Ok(()),
+        if self.bytes > MEMORY_MAX {
+            self.spill()
+        } else {
+            Ok(())
         }
     }
 

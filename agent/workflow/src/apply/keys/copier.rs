@@ -183,9 +183,10 @@ impl Copier {
             transaction.commit().await?;
             self.saved_at = Instant::now();
             if let Some((flow, took)) = took {
-                self.chunk_rows = match self.progress[flow].is_done {
-                    true => FIRST_CHUNK_ROWS,
-                    false => next_chunk_rows(self.chunk_rows, took, self.rows_min[flow]),
+                self.chunk_rows = if self.progress[flow].is_done {
+                    FIRST_CHUNK_ROWS
+                } else {
+                    next_chunk_rows(self.chunk_rows, took, self.rows_min[flow])
                 };
             }
         }

@@ -110,12 +110,13 @@ impl<K: CopyKind> Engine<'_, K> {
     /// Fails if the state is missing after a switch. Otherwise the workflow has not begun, or a restore has undone it.
     async fn check_unswitched(&self, session: &mut Session, job: &Job, side: Side) -> Result<()> {
         let is_empty = session.tables(&job.places.old_homes[0]).await?.is_empty();
-        match side == Side::New || job.workflow.switched && is_empty {
-            true => Err(Error::Stop(format!(
+        if side == Side::New || job.workflow.switched && is_empty {
+            Err(Error::Stop(format!(
                 "schema {} has been dropped, so there is no way back: complete the workflow",
                 job.places.control()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

@@ -47,9 +47,10 @@ impl Inventory {
                 vschema: compile(&job.vschemas[usize::from(is_new)], tables)
                     .map_err(Error::Stop)?,
                 ranges: ranges.unwrap_or_default(),
-                schemas: match is_new {
-                    true => job.places.new_schemas(side),
-                    false => job.places.old_schemas(side),
+                schemas: if is_new {
+                    job.places.new_schemas(side)
+                } else {
+                    job.places.old_schemas(side)
                 },
                 is_new,
                 extent,

@@ -18,9 +18,10 @@ impl Copier {
             return Ok(Vec::new());
         }
         let age = |since: Option<Instant>| since.map(|it| it.elapsed()).unwrap_or_default();
-        let idle_age = match self.state.switch_gtid.is_empty() {
-            true => age(self.filled_since),
-            false => Duration::MAX,
+        let idle_age = if self.state.switch_gtid.is_empty() {
+            age(self.filled_since)
+        } else {
+            Duration::MAX
         };
         self.transactions(helper, age(self.complete_since), idle_age)
             .await

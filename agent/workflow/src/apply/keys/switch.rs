@@ -128,9 +128,10 @@ impl Copier {
     async fn let_transactions_end(&self, helper: &mut Session) -> Result<()> {
         let began = Instant::now();
         loop {
-            let open = match self.places.is_sharding() {
-                true => helper.texts(&self.blockers_query()).await?,
-                false => self.snapshots(helper, Duration::ZERO).await?,
+            let open = if self.places.is_sharding() {
+                helper.texts(&self.blockers_query()).await?
+            } else {
+                self.snapshots(helper, Duration::ZERO).await?
             };
             if open.is_empty() || began.elapsed() >= GRACE {
                 return Ok(());
@@ -151,9 +152,10 @@ impl Copier {
     }
 
     fn tables(&self, are_new: bool) -> Vec<Name> {
-        let (schemas, tables) = match are_new {
-            true => (self.places.new_schemas(self.side), &self.plan.new_tables),
-            false => (self.places.old_schemas(self.side), &self.plan.old_tables),
+        let (schemas, tables) = if are_new {
+            (self.places.new_schemas(self.side), &self.plan.new_tables)
+        } else {
+            (self.places.old_schemas(self.side), &self.plan.old_tables)
         };
         let all = schemas
             .iter()

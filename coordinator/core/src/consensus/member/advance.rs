@@ -88,9 +88,10 @@ impl Member {
                 let command = codec::decode_command(&data)
                     .map_err(|source| MemberError::Entry { index, source })?;
                 let of_group = touches_group(&command);
-                let events = match index > self.told_up_to {
-                    true => command.events.clone(),
-                    false => Vec::new(),
+                let events = if index > self.told_up_to {
+                    command.events.clone()
+                } else {
+                    Vec::new()
                 };
                 let known = self.core.state().next_event;
                 self.step(now, Event::Committed { index, command });

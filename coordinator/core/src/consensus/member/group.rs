@@ -116,9 +116,10 @@ impl Member {
     /// unreachable never campaigns, and would wait forever. The message is harmless if it is still a member.
     pub(super) fn knock_if_lonely(&mut self) {
         self.lonely_ticks += 1;
-        let patience_ticks = match self.has_left() {
-            true => LEFT_TICKS,
-            false => LONELY_TICKS,
+        let patience_ticks = if self.has_left() {
+            LEFT_TICKS
+        } else {
+            LONELY_TICKS
         };
         if self.lonely_ticks < patience_ticks || self.peer.is_leader() {
             return;
@@ -271,12 +272,11 @@ impl Member {
     /// The gRPC address of each other member.
     pub fn addresses(&self) -> BTreeMap<u64, String> {
         let records = &self.core.state().coordinators;
-        let mut addresses: BTreeMap<u64, String> = match records.is_empty() {
-            true => self.config.contacts.clone(),
-            false => {
-                let records = records.values().map(|record| &record.value);
-                records.map(|r| (r.id, r.address.clone())).collect()
-            }
+        let mut addresses: BTreeMap<u64, String> = if records.is_empty() {
+            self.config.contacts.clone()
+        } else {
+            let records = records.values().map(|record| &record.value);
+            records.map(|r| (r.id, r.address.clone())).collect()
         };
         let heard = self.heard_addresses.iter();
         addresses.extend(heard.map(|(id, address)| (*id, address.clone())));

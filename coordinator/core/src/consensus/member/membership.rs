@@ -98,11 +98,12 @@ pub(super) fn next(view: &View<'_>) -> MembershipStep {
         && !group.learners.iter().any(|id| view.has_caught_up(*id))
     {
         let (id, address) = (waiting.id, &waiting.address);
-        return MembershipStep::Wait(match group.learners.contains(&id) {
-            true => format!("coordinator {id} at {address} is catching up"),
-            false => format!(
+        return MembershipStep::Wait(if group.learners.contains(&id) {
+            format!("coordinator {id} at {address} is catching up")
+        } else {
+            format!(
                 "coordinator {id} at {address} has not joined: start vt-coordinator there with an empty data directory"
-            ),
+            )
         });
     }
     change_voters(view)
@@ -138,9 +139,10 @@ fn change_voters(view: &View<'_>) -> MembershipStep {
     if leaving.contains(&view.me) {
         // Adds the new voters first, so that there is a member to transfer leadership to.
         let additions: Vec<_> = ready.into_iter().map(MemberChange::AddVoter).collect();
-        return match additions.is_empty() {
-            true => MembershipStep::HandOver,
-            false => MembershipStep::Change(additions),
+        return if additions.is_empty() {
+            MembershipStep::HandOver
+        } else {
+            MembershipStep::Change(additions)
         };
     }
     let additions = ready.into_iter().map(MemberChange::AddVoter);
@@ -161,13 +163,15 @@ mod tests {
             let value = Coordinator {
                 id,
                 address: format!("c{id}:1"),
-                directory_id: match word.ends_with('?') {
-                    true => String::new(),
-                    false => format!("d{id}"),
+                directory_id: if word.ends_with('?') {
+                    String::new()
+                } else {
+                    format!("d{id}")
                 },
-                standing: match word.ends_with('-') {
-                    true => Standing::Leaving,
-                    false => Standing::Voter,
+                standing: if word.ends_with('-') {
+                    Standing::Leaving
+                } else {
+                    Standing::Voter
                 },
                 formats: 1,
             };

@@ -41,9 +41,10 @@ pub(super) enum Move {
 impl DiskLatency {
     /// Counts one tick. `waits` says whether a write to the disk is pending.
     pub(super) fn tick(&mut self, waits: bool) {
-        let (waits_ticks, idle_ticks) = match waits {
-            true => (self.waits_ticks.saturating_add(1), 0),
-            false => (0, self.idle_ticks.saturating_add(1)),
+        let (waits_ticks, idle_ticks) = if waits {
+            (self.waits_ticks.saturating_add(1), 0)
+        } else {
+            (0, self.idle_ticks.saturating_add(1))
         };
         (self.waits_ticks, self.idle_ticks) = (waits_ticks, idle_ticks);
     }

@@ -187,9 +187,10 @@ impl World {
                 _ => {}
             }
         }
-        let written = match self.hung.contains(&id) {
-            true => Vec::new(),
-            false => std::mem::take(&mut host.writing),
+        let written = if self.hung.contains(&id) {
+            Vec::new()
+        } else {
+            std::mem::take(&mut host.writing)
         };
         for (sequence, batch) in written {
             host.disk.apply(&batch);

@@ -73,9 +73,10 @@ pub fn revoking(situation: &Situation<'_>, previous: &TabletAlias, reason: &Reas
         return reveal_previous(situation, previous, why_not);
     };
     if let Some(awaited) = awaited(situation, previous, &best.alias) {
-        let why = match best.alias == *previous {
-            true => "which has just failed as primary, is chosen again",
-            false => "whose rows differ, is chosen",
+        let why = if best.alias == *previous {
+            "which has just failed as primary, is chosen again"
+        } else {
+            "whose rows differ, is chosen"
         };
         return Verdict::Blocked(format!(
             "waiting for {awaited} to report before {}, {why}",
@@ -199,12 +200,11 @@ fn has_stopped(situation: &Situation<'_>, previous: &TabletAlias, report: &Repor
 
 /// How many ackers must have stopped, so that one of them has every acknowledged write.
 fn needed(record: &ReplicaSet, previous: &TabletAlias) -> usize {
-    match restored::is_restored(record, previous) {
-        true => restored::answers_needed(record),
-        false => {
-            let acks = record.durability.acks();
-            answers_needed(record.ackers.len(), record.given_up, acks)
-        }
+    if restored::is_restored(record, previous) {
+        restored::answers_needed(record)
+    } else {
+        let acks = record.durability.acks();
+        answers_needed(record.ackers.len(), record.given_up, acks)
     }
 }
 
@@ -234,9 +234,12 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     let intact = stopped.iter().filter(|report| !report.amnesiac).count();
     let mut sets: Vec<GtidSet> = stopped
         .iter()
-        .filter_map(|report| match is_restored {
-            true => report.gtid.as_ref().map(|gtid| gtid.received.clone()),
-            false => received(situation, report),
+        .filter_map(|report| {
+            if is_restored {
+                report.gtid.as_ref().map(|gtid| gtid.received.clone())
+            } else {
+                received(situation, report)
+            }
         })
         .collect();
     // One of these tablets was the primary, whose own writes are in its executed set but not in its received set.
@@ -284,9 +287,10 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
     // If the previous epoch never opened, its ackers may lack its start set, which has all earlier acknowledged writes.
     // So the result must include that set, and need not be larger if no acker has a write of that epoch.
     let start = &record.start_gtid;
-    let wanted = match start.contains(&maximum) {
-        true => start.clone(),
-        false => maximum,
+    let wanted = if start.contains(&maximum) {
+        start.clone()
+    } else {
+        maximum
     };
     let is_held = !candidates(situation, previous, &wanted).is_empty();
     let own = own.filter(|own| !is_held && own.executed.contains(&wanted));
@@ -350,9 +354,10 @@ fn establish(
         EvidenceName::RevokingMs.to_string(),
         situation.phase_age_ms().to_string(),
     ));
-    let from = match maximum.is_empty() {
-        true => String::new(),
-        false => format!(" at GTID set {maximum}"),
+    let from = if maximum.is_empty() {
+        String::new()
+    } else {
+        format!(" at GTID set {maximum}")
     };
     let event = situation.event(
         EventKind::FailoverEstablish,

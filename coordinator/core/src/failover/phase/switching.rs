@@ -62,9 +62,10 @@ pub fn switching(situation: &Situation<'_>, candidate: &TabletAlias, holds: bool
         return Verdict::Wait;
     }
     // Once writes are held, the candidate's lag only reflects its last transactions, so it is not checked.
-    let fitness = match holds {
-        true => able(situation, primary, candidate),
-        false => fit(situation, primary, candidate),
+    let fitness = if holds {
+        able(situation, primary, candidate)
+    } else {
+        fit(situation, primary, candidate)
     };
     if let Err(why_not) = fitness {
         return take_back(situation, &why_not);

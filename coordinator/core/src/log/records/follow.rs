@@ -39,9 +39,10 @@ impl Record for Follow {
                 new.user
             ));
         }
-        match new.user.is_empty() || new.databases.is_empty() {
-            true => Err("name an account and a database of the old server".to_owned()),
-            false => Ok(()),
+        if new.user.is_empty() || new.databases.is_empty() {
+            Err("name an account and a database of the old server".to_owned())
+        } else {
+            Ok(())
         }
     }
 

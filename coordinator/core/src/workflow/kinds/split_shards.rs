@@ -90,10 +90,11 @@ fn check_ranges(
             "a running keyspace can be divided into at most {SHARDS_MAX} shards"
         ));
     }
-    match names_fit(keyspace, after) {
-        true => Ok(()),
-        false => refuse(format!(
+    if names_fit(keyspace, after) {
+        Ok(())
+    } else {
+        refuse(format!(
             "the name {keyspace} is too long for the schemas of these shards"
-        )),
+        ))
     }
 }

@@ -107,9 +107,10 @@ pub async fn run(arguments: Arguments, global: &Global) -> anyhow::Result<()> {
         let next = "name the keyspace without @ to export from the primaries, or add --accept-partial-commits";
         return Err(Failure::new(Kind::Refused, text).next(next).into());
     }
-    let programs = match arguments.skip_programs {
-        true => Vec::new(),
-        false => export.programs(&keyspace, expected).await?,
+    let programs = if arguments.skip_programs {
+        Vec::new()
+    } else {
+        export.programs(&keyspace, expected).await?
     };
     export.all(&programs).await?;
     export.out.flush()?;

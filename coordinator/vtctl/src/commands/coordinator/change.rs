@@ -212,9 +212,10 @@ fn text(changed: &Changed) -> String {
         (None, Some(old)) => format!("removing coordinator {old}"),
         (None, None) => "no change".to_owned(),
     };
-    match changed.done {
-        true => format!("{who}: done after {}", duration_text(changed.duration_ms)),
-        false => format!("{who}: `vtctl coordinator list` shows the progress"),
+    if changed.done {
+        format!("{who}: done after {}", duration_text(changed.duration_ms))
+    } else {
+        format!("{who}: `vtctl coordinator list` shows the progress")
     }
 }
 

@@ -61,9 +61,10 @@ pub(super) async fn run(
     }
     let found = fetch(client).await?.into_iter().find(|it| it.name == name);
     let sets = sets_to_purge(client, found.as_ref().map(homes)).await?;
-    let revision = match found.is_some() || arguments.revision != 0 {
-        true => Some(delete(client).await?),
-        false => None,
+    let revision = if found.is_some() || arguments.revision != 0 {
+        Some(delete(client).await?)
+    } else {
+        None
     };
     let deadline = Instant::now() + global.timeout_or(PURGE_TIMEOUT);
     let mut dropped = Vec::new();

@@ -146,9 +146,10 @@ pub async fn database(
     let outcome = load(&job, client, global).await?;
     output::note(&outcome.text());
     // Skipped objects are only reported. Failing for them would leave rows that a second attempt may not replace.
-    match outcome.imported {
-        true => Ok(()),
-        false => outcome.verdict(true),
+    if outcome.imported {
+        Ok(())
+    } else {
+        outcome.verdict(true)
     }
 }
 
@@ -160,12 +161,13 @@ async fn load(job: &Job, client: &mut Client, global: &Global) -> anyhow::Result
     let mut link = Link::open(login, if exists { name } else { "" }, patience).await?;
     let (dump, mut survey) =
         read(job).map_err(|error| Failure::new(Kind::Usage, format!("{error:#}")))?;
-    let (mut present, vschema) = match exists {
-        true => (
+    let (mut present, vschema) = if exists {
+        (
             import::look(&mut link, &survey).await?,
             sharding(client, name).await?,
-        ),
-        false => (Present::default(), None),
+        )
+    } else {
+        (Present::default(), None)
     };
     if survey.check_ids(&dump, &present.numbered)? {
         // The dump must now run in order, which needs more tables to be empty and cannot resume, so check them again.
@@ -234,9 +236,10 @@ async fn sharding(client: &mut Client, name: &str) -> anyhow::Result<Option<Comp
 }
 
 fn read(job: &Job) -> anyhow::Result<(Dump, Survey)> {
-    let mut progress = match job.files.iter().any(|it| it == Path::new("-")) {
-        true => Progress::start("reading standard input"),
-        false => Progress::quietly(),
+    let mut progress = if job.files.iter().any(|it| it == Path::new("-")) {
+        Progress::start("reading standard input")
+    } else {
+        Progress::quietly()
     };
     let mut dump = Dump {
         parts: Vec::new(),

@@ -108,9 +108,10 @@ pub async fn create(
         follow.base = replicas.wait_for_all(&mut Survey::default()).await?;
         send(client, &follow).await?;
     }
-    let set = match arguments.no_wait {
-        true => fetch_set(client, name).await?,
-        false => until_following(client, name, global.timeout_or(FOLLOW_TIMEOUT)).await?,
+    let set = if arguments.no_wait {
+        fetch_set(client, name).await?
+    } else {
+        until_following(client, name, global.timeout_or(FOLLOW_TIMEOUT)).await?
     };
     output::print(global.output, &set, ReplicaSet::text)
 }

@@ -79,11 +79,11 @@ fn growing_moves(
 
 /// Suggests a move from the busiest replica set to the least busy one. With `only`, it moves shards of that keyspace.
 pub fn advise(shards: &[Shard], sets: &[String], only: Option<&str>) -> Option<Advice> {
-    let (by, weight): (_, fn(&Shard) -> u64) =
-        match shards.iter().map(load).sum::<u64>() >= LOAD_MIN {
-            true => ("load", load),
-            false => ("size", size),
-        };
+    let (by, weight): (_, fn(&Shard) -> u64) = if shards.iter().map(load).sum::<u64>() >= LOAD_MIN {
+        ("load", load)
+    } else {
+        ("size", size)
+    };
     let movable = || {
         shards
             .iter()

@@ -120,9 +120,12 @@ impl TableReader {
         let columns = self.rows(&format!("SHOW FULL COLUMNS FROM {own}")).await?;
         table.columns = columns.into_iter().filter_map(Column::of_shown).collect();
         let parts = self.texts::<8>(&format!("SHOW INDEX FROM {own}")).await?;
-        let column = |[_, _, _, _, column, _, _, prefix]: &[String; 8]| match prefix.is_empty() {
-            true => column.to_lowercase(),
-            false => String::new(),
+        let column = |[_, _, _, _, column, _, _, prefix]: &[String; 8]| {
+            if prefix.is_empty() {
+                column.to_lowercase()
+            } else {
+                String::new()
+            }
         };
         for parts in parts.chunk_by(|one, other| one[2] == other[2]) {
             table.indexes.push(Index {

@@ -69,9 +69,10 @@ pub fn table_across_sets(tablets: &[Tablet]) -> String {
 }
 
 fn role(tablet: &Tablet) -> String {
-    match tablet.drained {
-        true => format!("{} drained", tablet.role),
-        false => tablet.role.clone(),
+    if tablet.drained {
+        format!("{} drained", tablet.role)
+    } else {
+        tablet.role.clone()
     }
 }
 

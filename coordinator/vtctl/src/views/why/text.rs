@@ -26,9 +26,10 @@ impl Why {
     }
 
     fn head(&self) -> String {
-        let serving = match self.serving {
-            true => "open for writes",
-            false => "not open for writes",
+        let serving = if self.serving {
+            "open for writes"
+        } else {
+            "not open for writes"
         };
         let primary = or_dash(self.primary.as_ref());
         format!(

@@ -69,9 +69,10 @@ pub fn cast<'a>(
             .filter(|name| Some(*name) != changed)
             .filter_map(|name| tables.iter().find(|it| it.name == name))
             .collect();
-        let table = match found.is_empty() {
-            true => &tables[usize::from(Some(tables[0].name) == changed)],
-            false => *dice.pick(&found),
+        let table = if found.is_empty() {
+            &tables[usize::from(Some(tables[0].name) == changed)]
+        } else {
+            *dice.pick(&found)
         };
         roles.push(Role {
             alias,
@@ -155,9 +156,10 @@ impl Role<'_> {
             let (one, two) = self.pair(other, dice);
             return format!("{one} = {two}");
         }
-        let count = match dice.chance(75) {
-            true => self.table.key_count.min(other.table.key_count).max(1),
-            false => 1,
+        let count = if dice.chance(75) {
+            self.table.key_count.min(other.table.key_count).max(1)
+        } else {
+            1
         };
         let pairs = ones.iter().zip(others).take(count);
         let equal: Vec<String> = pairs

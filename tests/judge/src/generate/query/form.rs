@@ -17,9 +17,10 @@ use crate::generate::expression::Writer;
 
 impl Writer<'_> {
     pub fn query_from(&mut self, forms: &[&'static str]) -> String {
-        let comparing = match self.dice.chance(15) {
-            true => Comparing::Anything,
-            false => Comparing::Related,
+        let comparing = if self.dice.chance(15) {
+            Comparing::Anything
+        } else {
+            Comparing::Related
         };
         self.filled(forms, comparing).0
     }
@@ -56,9 +57,10 @@ impl<'a> Filler<'a> {
         while let Some(start) = rest.find(['[', '{']) {
             let (parts, after) = bracketed(&rest[start + 1..]);
             let part = *self.dice.pick(&parts);
-            let filled = match rest[start..].starts_with('[') {
-                true => self.fill(part),
-                false => self.blank(part),
+            let filled = if rest[start..].starts_with('[') {
+                self.fill(part)
+            } else {
+                self.blank(part)
             };
             text.push_str(&rest[..start]);
             text.push_str(&filled);

@@ -114,9 +114,12 @@ pub(super) fn search<'a>(
     let mut placed = 0u128;
     let mut is_placed = vec![false; steps.len()];
     // Steps that can be inferred from the state are left out of the memoization key.
-    let mark = |step: usize| match steps[step].is_told_by_state() {
-        true => 0,
-        false => mark(step),
+    let mark = |step: usize| {
+        if steps[step].is_told_by_state() {
+            0
+        } else {
+            mark(step)
+        }
     };
     let mut owed = steps.iter().filter(|s| s.is_answered()).count();
     let mut stack: Vec<(usize, State<'_>)> = Vec::new();

@@ -116,9 +116,10 @@ impl Pushdown<'_, '_> {
         let sorted = (first..).zip(&finished.sort_columns);
         let sorted = sorted.map(|(index, it)| named(index, self.without_aliases(*it, splices)));
         let list = own.chain(sorted).collect::<Vec<_>>().join(&b", "[..]);
-        match self.shape.is_distinct {
-            true => [b"DISTINCT ", &list[..]].concat(),
-            false => list,
+        if self.shape.is_distinct {
+            [b"DISTINCT ", &list[..]].concat()
+        } else {
+            list
         }
     }
 
@@ -163,9 +164,10 @@ impl Pushdown<'_, '_> {
         let partials = self.partials.borrow();
         let keys = partials.iter().enumerate().filter(|(_, it)| it.is_key);
         let keys: Vec<String> = keys.map(|(index, _)| (index + 1).to_string()).collect();
-        match keys.is_empty() {
-            true => Vec::new(),
-            false => format!(" GROUP BY {}", keys.join(", ")).into_bytes(),
+        if keys.is_empty() {
+            Vec::new()
+        } else {
+            format!(" GROUP BY {}", keys.join(", ")).into_bytes()
         }
     }
 

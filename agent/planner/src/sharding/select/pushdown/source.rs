@@ -217,9 +217,10 @@ impl Pushdown<'_, '_> {
             Some(finished) => finished.first_rows(self.shape.limit?),
             None => self.first_rows_of_union()?,
         };
-        let head: &[u8] = match self.shape.is_distinct {
-            true => b"SELECT DISTINCT * FROM ",
-            false => b"SELECT * FROM ",
+        let head: &[u8] = if self.shape.is_distinct {
+            b"SELECT DISTINCT * FROM "
+        } else {
+            b"SELECT * FROM "
         };
         Some(
             [

@@ -14,12 +14,12 @@ use crate::sharding::table::RoutedTable;
 fn alternatives(tree: &Tree, condition: NodeId) -> Vec<Vec<NodeId>> {
     fn operands(tree: &Tree, node: NodeId, operator: Operator) -> Vec<NodeId> {
         let node = tree.bare(node);
-        match tree.kind(node) == NodeKind::Operator(operator) {
-            true => tree
-                .children(node)
+        if tree.kind(node) == NodeKind::Operator(operator) {
+            tree.children(node)
                 .flat_map(|it| operands(tree, it, operator))
-                .collect(),
-            false => vec![node],
+                .collect()
+        } else {
+            vec![node]
         }
     }
     if tree.kind(condition) != NodeKind::Operator(Operator::Or) {

@@ -197,8 +197,9 @@ fn innermost(statement: &Statement<'_>, column: ColumnName) -> ColumnName {
     let origin = names.origin(tree, sql, column);
     let subquery = tree.child(definition, |it| it == NodeKind::Subquery);
     let is_used_once = names.tables.iter().filter(|it| it.source == source).count() == 1;
-    match is_used_once && subquery.is_some_and(|it| is_group_key(statement, it, origin)) {
-        true => origin,
-        false => column,
+    if is_used_once && subquery.is_some_and(|it| is_group_key(statement, it, origin)) {
+        origin
+    } else {
+        column
     }
 }

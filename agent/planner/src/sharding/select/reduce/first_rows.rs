@@ -95,9 +95,10 @@ impl<'a> FirstRows<'a> {
         if !(is_enough || may_run_again) || !is_made_row_by_row(statement, all, table, block)? {
             return Ok(None);
         }
-        let count = match is_enough || limits.ignores_costs {
-            true => needed as usize,
-            false => (needed as usize * 3 / 2 + 8).min(limits.keys_max),
+        let count = if is_enough || limits.ignores_costs {
+            needed as usize
+        } else {
+            (needed as usize * 3 / 2 + 8).min(limits.keys_max)
         };
         Ok(Some(FirstRows {
             key,

@@ -136,9 +136,10 @@ fn in_list<'v>(name: &[u8], values: impl IntoIterator<Item = &'v [u8]>) -> Vec<u
     let values: Vec<&[u8]> = values.into_iter().collect();
     let list = values.join(&b","[..]);
     // Repeat a single value: MySQL 8.0.26 would compare that equality with the client's, and fail on collations.
-    match values.len() == 1 && list.windows(8).any(|it| it == b"_utf8mb4") {
-        true => [name, b" IN (", &list, b",", &list, b")"].concat(),
-        false => [name, b" IN (", &list, b")"].concat(),
+    if values.len() == 1 && list.windows(8).any(|it| it == b"_utf8mb4") {
+        [name, b" IN (", &list, b",", &list, b")"].concat()
+    } else {
+        [name, b" IN (", &list, b")"].concat()
     }
 }
 
@@ -221,9 +222,10 @@ impl<'a> ProbedRows<'a> {
             .filter(|it| !is_null(it))
             .collect();
         let name = tuple(names.iter().map(Vec::as_slice).collect());
-        match values.is_empty() {
-            true => [&name[..], b" IS NULL"].concat(),
-            false => in_list(&name, values),
+        if values.is_empty() {
+            [&name[..], b" IS NULL"].concat()
+        } else {
+            in_list(&name, values)
         }
     }
 

@@ -116,9 +116,10 @@ pub fn after_join(
         _ => ROWS_PER_KEY,
     };
     let rows = count.saturating_mul(rows_per_key);
-    let kind = match edge.target.is_unique && is_exact {
-        true => Source::UniqueKey,
-        false => Source::Guess,
+    let kind = if edge.target.is_unique && is_exact {
+        Source::UniqueKey
+    } else {
+        Source::Guess
     };
     let Some(before) = target else {
         return Some(Size::of(rows, kind));

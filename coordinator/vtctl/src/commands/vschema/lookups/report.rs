@@ -112,12 +112,13 @@ pub fn text(reports: &[Report]) -> String {
             ]
         })
     }));
-    match examples.is_empty() {
-        true => counts,
-        false => format!(
+    if examples.is_empty() {
+        counts
+    } else {
+        format!(
             "{counts}\n\n{}",
             table(["VINDEX", "PROBLEM", "EXAMPLE"], examples)
-        ),
+        )
     }
 }
 
