@@ -45,7 +45,7 @@ async fn timed<T>(work: impl Future<Output = T>) -> (T, f64) {
     (work.await, begun.elapsed().as_secs_f64())
 }
 
-fn shell(testbed: &Testbed, line: &str) -> Command {
+fn shell(bed: &Testbed, line: &str) -> Command {
     let path = format!(
         "{}:{}",
         mysqld().program.with_file_name("").display(),
@@ -54,7 +54,7 @@ fn shell(testbed: &Testbed, line: &str) -> Command {
     let mut command = Command::new("bash");
     command
         .args(["-eo", "pipefail", "-c", line])
-        .current_dir(testbed.path(""))
+        .current_dir(bed.path(""))
         .env("PATH", path)
         .env("AS", "--no-defaults -uroot")
         .kill_on_drop(true);
@@ -62,8 +62,8 @@ fn shell(testbed: &Testbed, line: &str) -> Command {
 }
 
 /// Runs a shell command and returns how many seconds it took.
-async fn run(testbed: &Testbed, line: &str) -> f64 {
-    let (status, seconds) = timed(shell(testbed, line).status()).await;
+async fn run(bed: &Testbed, line: &str) -> f64 {
+    let (status, seconds) = timed(shell(bed, line).status()).await;
     assert!(status.unwrap().success(), "{line}");
     seconds
 }
@@ -92,21 +92,20 @@ fn peak_mib() -> f64 {
         / 1024.0
 }
 
-async fn clone_local(testbed: &Testbed, name: &str) -> f64 {
-    timed(testbed.live.sql(&format!(
+async fn clone_local(bed: &Testbed, name: &str) -> f64 {
+    timed(bed.live.sql(&format!(
         "CLONE LOCAL DATA DIRECTORY = '{}'",
-        testbed.path(name).display()
+        bed.path(name).display()
     )))
     .await
     .1
 }
 
-async fn flush(testbed: &Testbed) {
-    testbed
-        .live
+async fn flush(bed: &Testbed) {
+    bed.live
         .sql("SET GLOBAL innodb_max_dirty_pages_pct = 0")
         .await;
-    while !testbed
+    while !bed
         .live
         .sql("SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'")
         .await
@@ -114,22 +113,21 @@ async fn flush(testbed: &Testbed) {
     {
         sleep(Duration::from_millis(100)).await;
     }
-    testbed
-        .live
+    bed.live
         .sql("SET GLOBAL innodb_max_dirty_pages_pct = DEFAULT")
         .await;
 }
 
-async fn first_copy(testbed: &Testbed, figures: &mut Figures) {
-    let writer = testbed.live.repeat(10, |round| {
+async fn first_copy(bed: &Testbed, figures: &mut Figures) {
+    let writer = bed.live.repeat(10, |round| {
         format!("UPDATE d.t SET n = n + 1 WHERE id = {}", round % 1000)
     });
-    let ours = timed(async { testbed.take(testbed.order("first")).await.unwrap() })
+    let ours = timed(async { bed.take(bed.order("first")).await.unwrap() })
         .await
         .1;
-    let peer = clone_local(testbed, "copy").await
+    let peer = clone_local(bed, "copy").await
         + run(
-            testbed,
+            bed,
             "tar -c copy | zstd -q -1 -T2 -o copy.zst; sync copy.zst",
         )
         .await;
@@ -139,17 +137,17 @@ async fn first_copy(testbed: &Testbed, figures: &mut Figures) {
         ours,
         peer,
     );
-    let dump = run(testbed, "mysqldump $AS -S live.sock --single-transaction --set-gtid-purged=OFF d | zstd -q -1 -o copy.sql; sync copy.sql").await;
+    let dump = run(bed, "mysqldump $AS -S live.sock --single-transaction --set-gtid-purged=OFF d | zstd -q -1 -o copy.sql; sync copy.sql").await;
     figures.add("T2 first backup, s / mysqldump, zstd", "0.2", ours, dump);
     writer.stop().await;
-    run(testbed, "rm -r copy").await;
-    let (restored, whole) = timed(testbed.restore(Moment::Backup, "first", "copy-ours")).await;
+    run(bed, "rm -r copy").await;
+    let (restored, whole) = timed(bed.restore(Moment::Backup, "first", "copy-ours")).await;
     let (restored, whole) = (
         restored.unwrap(),
-        whole + timed(Running::start(&testbed.path("copy-ours"))).await.1,
+        whole + timed(Running::start(&bed.path("copy-ours"))).await.1,
     );
-    let peer = run(testbed, "zstd -dc copy.zst | tar -x").await
-        + timed(Running::start(&testbed.path("copy"))).await.1;
+    let peer = run(bed, "zstd -dc copy.zst | tar -x").await
+        + timed(Running::start(&bed.path("copy"))).await.1;
     figures.add(
         "T6 until mysqld answers, s / zstd, tar, start",
         "1.2",
@@ -162,26 +160,25 @@ async fn first_copy(testbed: &Testbed, figures: &mut Figures) {
         whole,
         peer,
     );
-    run(testbed, "rm -r copy*").await;
-    second_copy(testbed, ours, figures).await;
+    run(bed, "rm -r copy*").await;
+    second_copy(bed, ours, figures).await;
 }
 
-async fn second_copy(testbed: &Testbed, first: f64, figures: &mut Figures) {
-    flush(testbed).await;
-    testbed.take(testbed.order("quiet")).await.unwrap();
-    clone_local(testbed, "copy-before").await;
+async fn second_copy(bed: &Testbed, first: f64, figures: &mut Figures) {
+    flush(bed).await;
+    bed.take(bed.order("quiet")).await.unwrap();
+    clone_local(bed, "copy-before").await;
     // Changes one row in every hundredth page.
-    testbed
-        .live
+    bed.live
         .sql("UPDATE d.t SET n = n + 1 WHERE id % 1600 = 0")
         .await;
-    flush(testbed).await;
-    let (second, seconds) = timed(testbed.take(testbed.order("second"))).await;
-    clone_local(testbed, "copy").await;
+    flush(bed).await;
+    let (second, seconds) = timed(bed.take(bed.order("second"))).await;
+    clone_local(bed, "copy").await;
     let mut changed = Vec::new();
     for name in ["d/t.ibd", "ibdata1", "mysql.ibd", "undo_001", "undo_002"] {
         let [mut old, mut new] = ["copy-before", "copy"]
-            .map(|folder| BufReader::new(fs::File::open(testbed.path(folder).join(name)).unwrap()));
+            .map(|folder| BufReader::new(fs::File::open(bed.path(folder).join(name)).unwrap()));
         let (mut before, mut after) = (vec![0; PAGE], vec![0; PAGE]);
         while new.read_exact(&mut after).is_ok() {
             if old.read_exact(&mut before).is_err() || before != after {
@@ -189,9 +186,9 @@ async fn second_copy(testbed: &Testbed, first: f64, figures: &mut Figures) {
             }
         }
     }
-    fs::write(testbed.path("copy-changed"), changed).unwrap();
-    run(testbed, "zstd -q -1 copy-changed").await;
-    let peer = testbed.path("copy-changed.zst").metadata().unwrap().len();
+    fs::write(bed.path("copy-changed"), changed).unwrap();
+    run(bed, "zstd -q -1 copy-changed").await;
+    let peer = bed.path("copy-changed.zst").metadata().unwrap().len();
     figures.add(
         "T3 second backup, KiB / changed pages in zstd",
         "1.2",
@@ -202,16 +199,13 @@ async fn second_copy(testbed: &Testbed, first: f64, figures: &mut Figures) {
 }
 
 /// The writes come from a stored procedure, so that this process does nothing but archive.
-async fn archive_and_roll(testbed: &Testbed, figures: &mut Figures) {
-    let logs = testbed
-        .live
-        .sql("FLUSH BINARY LOGS; SHOW BINARY LOGS")
-        .await;
+async fn archive_and_roll(bed: &Testbed, figures: &mut Figures) {
+    let logs = bed.live.sql("FLUSH BINARY LOGS; SHOW BINARY LOGS").await;
     let log = logs.rsplit(' ').nth(2).unwrap();
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    let before = archiver.catch_up(&testbed.live).await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    let before = archiver.catch_up(&bed.live).await;
     let peer = shell(
-        testbed,
+        bed,
         &format!(
             "exec mysqlbinlog $AS -S live.sock -R --raw --stop-never --result-file=copy- {log}"
         ),
@@ -222,18 +216,14 @@ async fn archive_and_roll(testbed: &Testbed, figures: &mut Figures) {
     let used = || [std::process::id(), peer.id().unwrap()].map(cpu_seconds);
     let (start, mut lags) = (used(), Vec::new());
     let call = format!("CALL d.steady({})", ARCHIVE_TIME.as_millis());
-    let mut writing = Box::pin(timed(testbed.live.sql(&call)));
+    let mut writing = Box::pin(timed(bed.live.sql(&call)));
     let seconds = loop {
         tokio::select! {
             (_, seconds) = &mut writing => break seconds,
             () = sleep(Duration::from_millis(70)) => lags.push(now_ms().saturating_sub(archiver.status.borrow().fresh_ms) as f64 / 1e3),
         }
     };
-    let count = archiver
-        .catch_up(&testbed.live)
-        .await
-        .subtract(&before)
-        .count();
+    let count = archiver.catch_up(&bed.live).await.subtract(&before).count();
     let [ours, theirs] = [0, 1].map(|index| (used()[index] - start[index]) * 100.0 / seconds);
     archiver.stop().await;
     figures.add(
@@ -260,14 +250,14 @@ async fn archive_and_roll(testbed: &Testbed, figures: &mut Figures) {
         count as f64 / seconds,
         1000.0,
     );
-    let restored = testbed
+    let restored = bed
         .restore(Moment::Latest, "second", "copy-ours")
         .await
         .unwrap();
     // Like the scratch server, this server does not flush to disk at each commit.
-    let other = Running::start(&testbed.path("copy")).await;
+    let other = Running::start(&bed.path("copy")).await;
     let peer = run(
-        testbed,
+        bed,
         &format!("mysqlbinlog --no-defaults live/{log} | mysql $AS -S copy.sock"),
     )
     .await;
@@ -290,25 +280,25 @@ async fn main() {
         std::process::exit(2);
     };
     eprintln!("making {mib} MiB of rows");
-    let (mut testbed, mut figures) = (Testbed::new().await, Figures::default());
-    testbed.live.sql(&format!("CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY, n INT, filler VARBINARY(1000)); CREATE PROCEDURE d.steady(count INT) BEGIN
+    let (mut bed, mut figures) = (Testbed::new().await, Figures::default());
+    bed.live.sql(&format!("CREATE DATABASE d; CREATE TABLE d.t (id INT PRIMARY KEY, n INT, filler VARBINARY(1000)); CREATE PROCEDURE d.steady(count INT) BEGIN
         DECLARE i INT DEFAULT 0;\nDECLARE begun DATETIME(6) DEFAULT SYSDATE(6);\nWHILE i < count DO
         UPDATE d.t SET n = n + 1 WHERE id = i * 7919 % {};\nSET i = i + 1;
         DO SLEEP(GREATEST(0, i / 1e3 - TIMESTAMPDIFF(MICROSECOND, begun, SYSDATE(6)) / 1e6));\nEND WHILE;\nEND", mib * ROWS_PER_MIB)).await;
     for part in 0..mib {
-        testbed.live.sql(&format!("SET sql_log_bin = 0; INSERT INTO d.t WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {ROWS_PER_MIB}) \
+        bed.live.sql(&format!("SET sql_log_bin = 0; INSERT INTO d.t WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i + 1 < {ROWS_PER_MIB}) \
             SELECT {part} * {ROWS_PER_MIB} + i, 0, RPAD(HEX(RANDOM_BYTES(340)), 920, 'filler') FROM n")).await;
     }
     for round in 1..=rounds {
         eprintln!("round {round} of {rounds}");
-        testbed.prefix.lineage = round;
-        flush(&testbed).await;
-        Box::pin(first_copy(&testbed, &mut figures)).await;
-        Box::pin(archive_and_roll(&testbed, &mut figures)).await;
-        run(&testbed, "rm -r copy* store/sets").await;
-        Box::pin(costs::writers_and_disk(&testbed, &mut figures)).await;
-        Box::pin(costs::loss_and_dropped_table(&testbed, &mut figures)).await;
-        run(&testbed, "rm -r copy* store/sets").await;
+        bed.prefix.lineage = round;
+        flush(&bed).await;
+        Box::pin(first_copy(&bed, &mut figures)).await;
+        Box::pin(archive_and_roll(&bed, &mut figures)).await;
+        run(&bed, "rm -r copy* store/sets").await;
+        Box::pin(costs::writers_and_disk(&bed, &mut figures)).await;
+        Box::pin(costs::loss_and_dropped_table(&bed, &mut figures)).await;
+        run(&bed, "rm -r copy* store/sets").await;
     }
     figures.add(
         "T11 peak memory of all of it, MiB / bound",

@@ -25,7 +25,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Archive {
     pub cluster_id: String,
-    #[serde(rename = "shelf")]
     pub prefix: StorePrefix,
     pub epoch: u64,
     /// Earlier epochs, each with the GTIDs that were kept when it ended. The last one is enough.

@@ -34,7 +34,6 @@ const DICTIONARY: &str = "SELECT SUM(CRC32(CONCAT_WS(',', table_id, name, n_cols
 
 #[derive(Clone, Debug)]
 pub struct Prove {
-    #[serde(rename = "shelf")]
     pub prefix: StorePrefix,
     pub backup: String,
     pub mysqld: Mysqld,

@@ -41,7 +41,6 @@ const ER_TOO_MANY_CONCURRENT_CLONES: u16 = 3634;
 
 #[derive(Clone, Debug)]
 pub struct Take {
-    #[serde(rename = "shelf")]
     pub prefix: StorePrefix,
     pub id: String,
     pub tablet: String,

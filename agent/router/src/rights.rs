@@ -304,10 +304,10 @@ pub fn grants(user: &User) -> Vec<String> {
     for (place, rights) in &user.grants {
         let (privileges, object) = match place {
             GrantScope::Everywhere => (privileges(*rights), "*.*".to_owned()),
-            GrantScope::Keyspace(name) => (privileges(*rights), format!("{name}.*")),
+            GrantScope::Keyspace(name) => (privileges(*rights), format!("`{name}`.*")),
             GrantScope::Table(keyspace, table) => (
                 tables::privileges(*rights),
-                format!("`{keyspace}`.{}", vt_sql::splice::quoted_name(table)),
+                format!("`{keyspace}`.{}", quoted_name(table)),
             ),
         };
         lines.push(format!("GRANT {privileges} ON {object} TO {name}@`%`"));

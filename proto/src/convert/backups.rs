@@ -7,8 +7,8 @@ use crate::{
         RestoreKind, RestorePoint, RestoreState, SideCopy, Store,
     },
     task::{
-        ArchiveReport, BackupSource, Job, JobId, JobKind, JobReport, OpenEpoch, SchemaPair,
-        TaskProblem, TaskReports, Tasks,
+        ArchiveReport, BackupSource, Job, JobId, JobKind, JobReport, OpenEpoch as Reign,
+        SchemaPair, TaskProblem, TaskReports, Tasks,
     },
     wire,
 };
@@ -44,7 +44,7 @@ messages! {
         facts, error,
     }
     Tasks { revision, store, lineage, origin, reign, archives, archived, jobs }
-    OpenEpoch { epoch, primary, mysql, start_gtid }
+    Reign { epoch, primary, mysql, start_gtid }
     JobId { kind, name, attempt }
     Job { id, lineage, epoch, point, schemas, tables, source }
     BackupSource { set, store }

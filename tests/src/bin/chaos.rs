@@ -162,20 +162,18 @@ async fn play(arguments: &[String]) -> anyhow::Result<bool> {
     };
     let directory = Path::new(directory);
     let found = directory.join(FOUND);
-    let mut testbed = Testbed::make(Path::new(programs), directory).await?;
+    let mut bed = Testbed::make(Path::new(programs), directory).await?;
     let all_kept = match (what.as_str(), rest) {
-        ("bench", [trials, event]) => {
-            bench::run(&mut testbed, event, trials.parse()?, &found).await
-        }
+        ("bench", [trials, event]) => bench::run(&mut bed, event, trials.parse()?, &found).await,
         ("soak", [minutes, every, seed]) => {
             let minutes = (minutes.parse()?, every.parse()?);
-            soak::run(&mut testbed, minutes, seed.parse()?, &found).await
+            soak::run(&mut bed, minutes, seed.parse()?, &found).await
         }
-        ("matrix", rows) => matrix::run(&mut testbed, &matrix::chosen(rows)?, &found).await,
+        ("matrix", rows) => matrix::run(&mut bed, &matrix::chosen(rows)?, &found).await,
         _ => bail!(USAGE),
     };
     if !matches!(all_kept, Ok(true))
-        && let Err(error) = testbed.keep_logs()
+        && let Err(error) = bed.keep_logs()
     {
         println!("chaos: the binary logs are not kept: {error:#}");
     }

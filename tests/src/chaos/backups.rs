@@ -81,11 +81,11 @@ impl Moment {
 }
 
 /// Adds an encrypted store on a disk that no fault touches.
-pub async fn add_store(testbed: &Testbed) -> anyhow::Result<()> {
+pub async fn add_store(bed: &Testbed) -> anyhow::Result<()> {
     let [store, key] =
-        ["store", "key"].map(|it| testbed.files.directory.join(it).display().to_string());
+        ["store", "key"].map(|it| bed.files.directory.join(it).display().to_string());
     fs::create_dir(&store)?;
-    testbed.vtctl(&["backup", "key", "new", &key]).await?;
+    bed.vtctl(&["backup", "key", "new", &key]).await?;
     let text = fs::read_to_string(&key)?;
     let digits = &text.trim()[text.trim().len() - 8..];
     let add = [
@@ -98,19 +98,19 @@ pub async fn add_store(testbed: &Testbed) -> anyhow::Result<()> {
         "--confirm",
         digits,
     ];
-    testbed.vtctl(&add).await.map(drop)
+    bed.vtctl(&add).await.map(drop)
 }
 
 /// Asks for a first backup, and does not wait for it.
-pub async fn begin(testbed: &Testbed) -> anyhow::Result<()> {
-    add_store(testbed).await?;
+pub async fn begin(bed: &Testbed) -> anyhow::Result<()> {
+    add_store(bed).await?;
     let create = ["backup", "create", "--no-wait"];
-    testbed.vtctl(&create).await.map(drop)
+    bed.vtctl(&create).await.map(drop)
 }
 
 /// The host that was most recently chosen as the donor of a backup.
-pub async fn donor(testbed: &Testbed) -> anyhow::Result<usize> {
-    let mut events = testbed.events_after(0).await?;
+pub async fn donor(bed: &Testbed) -> anyhow::Result<usize> {
+    let mut events = bed.events_after(0).await?;
     events.retain(|it| it.kind == "backup.begun");
     let begun = events.iter().max_by_key(|it| it.sequence);
     let message = &begun.context("no backup has begun")?.message;
@@ -119,11 +119,11 @@ pub async fn donor(testbed: &Testbed) -> anyhow::Result<usize> {
 }
 
 /// Waits until there is exactly one backup, and that has passed its test restore.
-pub async fn verified(testbed: &Testbed) -> anyhow::Result<()> {
+pub async fn verified(bed: &Testbed) -> anyhow::Result<()> {
     let deadline = Instant::now() + WORK_LIMIT;
     let is_busy = |it: &Listed| ["copying", "verifying"].contains(&&*it.state);
     loop {
-        match testbed.json::<Vec<Listed>>(&["backup", "list"]).await {
+        match bed.json::<Vec<Listed>>(&["backup", "list"]).await {
             Ok(all) if all.len() == 1 && all[0].state == "verified" => return Ok(()),
             Ok(all) if !all.iter().all(is_busy) => bail!("the backups are {all:?}"),
             other if Instant::now() >= deadline => bail!("the backup does not end: {other:?}"),
@@ -133,17 +133,17 @@ pub async fn verified(testbed: &Testbed) -> anyhow::Result<()> {
 }
 
 /// Restores the writers' table to `moment`, checks its rows, and drops it. Returns a summary.
-pub async fn restore(testbed: &Testbed, moment: &Moment) -> anyhow::Result<String> {
+pub async fn restore(bed: &Testbed, moment: &Moment) -> anyhow::Result<String> {
     let (table, time) = (format!("{KEYSPACE}.acknowledged_write"), moment.text());
     let compared = async {
         let words = ["restore", "table", &table, "--as", SIDE, "--to", &time];
-        testbed.vtctl_within(&words, WORK_LIMIT).await?;
-        let router = testbed.files.router(FRONT);
+        bed.vtctl_within(&words, WORK_LIMIT).await?;
+        let router = bed.files.router(FRONT);
         let rows = writer::found(&router, SIDE).await?.into_keys().collect();
         moment.check(&rows)?;
         let drop = "DROP TABLE acknowledged_write";
         router.connect(Some(SIDE)).await?.query_drop(drop).await?;
-        testbed.vtctl(&["keyspace", "delete", SIDE]).await?;
+        bed.vtctl(&["keyspace", "delete", SIDE]).await?;
         anyhow::Ok(rows.len())
     };
     let rows = compared

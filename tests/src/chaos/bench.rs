@@ -103,7 +103,7 @@ impl Timings {
 
 /// Runs `trials` trials of an event, and appends the result to `file`. Returns whether all of them passed.
 pub async fn run(
-    testbed: &mut Testbed,
+    bed: &mut Testbed,
     name: &str,
     trials: usize,
     file: &Path,
@@ -114,9 +114,9 @@ pub async fn run(
     let mut failed = 0;
     for number in 1..=trials {
         if row.fault.ends_mysqld() {
-            testbed.forget_ends().await?;
+            bed.forget_ends().await?;
         }
-        match trial::play(testbed, row.fault).await {
+        match trial::play(bed, row.fault).await {
             Ok(outcome) => {
                 println!("{} {number}: {outcome}", row.name);
                 failed += usize::from(outcome.gap.is_none());
@@ -125,7 +125,7 @@ pub async fn run(
             Err(error) => {
                 println!("FOUND: {} {number}: {error:#}", row.name);
                 failed += 1;
-                testbed.heal(PATIENCE).await?;
+                bed.heal(PATIENCE).await?;
             }
         }
     }

@@ -53,13 +53,13 @@ impl Fault {
         matches!(self, Self::Switchover | Self::KillMysqld)
     }
 
-    pub async fn inject(self, testbed: &mut Testbed, primary: usize) -> anyhow::Result<()> {
+    pub async fn inject(self, bed: &mut Testbed, primary: usize) -> anyhow::Result<()> {
         let next = alias((primary + 1) % HOSTS);
-        let host = &mut testbed.hosts[primary];
+        let host = &mut bed.hosts[primary];
         match self {
             Self::Switchover => {
                 let words = ["replica-set", "switchover", REPLICA_SET, "--to", &next];
-                testbed.vtctl(&words).await.map(drop)
+                bed.vtctl(&words).await.map(drop)
             }
             Self::KillMysqld => host.signal(&[Program::Mysqld], Signal::SIGKILL),
             Self::KillHost => host.signal(EVERYTHING, Signal::SIGKILL),
@@ -70,7 +70,7 @@ impl Fault {
             Self::FillDisk => host.disk()?.fill(),
             Self::KillAgent => host.signal(&[Program::Agent], Signal::SIGKILL),
             Self::KillCoordinators => {
-                let mut hosts = testbed.hosts.iter_mut();
+                let mut hosts = bed.hosts.iter_mut();
                 hosts.try_for_each(|it| it.signal(&[Program::Coordinator], Signal::SIGKILL))
             }
         }

@@ -133,9 +133,9 @@ pub fn chosen(words: &[String]) -> anyhow::Result<Vec<&'static Row>> {
 
 /// Runs scenarios, and appends each result to `file`. Stops after one that fails or leaves the test cluster unusable.
 /// Returns whether all were run.
-pub async fn run(testbed: &mut Testbed, rows: &[&Row], file: &Path) -> anyhow::Result<bool> {
+pub async fn run(bed: &mut Testbed, rows: &[&Row], file: &Path) -> anyhow::Result<bool> {
     for row in rows {
-        let (line, is_bed_lost) = play_row(testbed, row).await;
+        let (line, is_bed_lost) = play_row(bed, row).await;
         append(file, &line)?;
         if is_bed_lost || !line.wrong.is_empty() || row.spoils_bed {
             return Ok(false);
@@ -144,7 +144,7 @@ pub async fn run(testbed: &mut Testbed, rows: &[&Row], file: &Path) -> anyhow::R
     Ok(true)
 }
 
-async fn play_row(testbed: &mut Testbed, row: &Row) -> (ScenarioResult, bool) {
+async fn play_row(bed: &mut Testbed, row: &Row) -> (ScenarioResult, bool) {
     let began = Instant::now();
     let mut line = ScenarioResult::of(row);
     let mut is_bed_lost = false;
@@ -155,13 +155,13 @@ async fn play_row(testbed: &mut Testbed, row: &Row) -> (ScenarioResult, bool) {
     };
     for swept_ms in swept {
         if !row.swept.is_empty()
-            && let Err(error) = testbed.forget_ends().await
+            && let Err(error) = bed.forget_ends().await
         {
             line.wrong.push(format!("{error:#}"));
             is_bed_lost = true;
             break;
         }
-        let outcome = play::play(testbed, row, *swept_ms).await;
+        let outcome = play::play(bed, row, *swept_ms).await;
         tell(row, *swept_ms, &outcome);
         line.add(&outcome);
         is_bed_lost = outcome.is_bed_lost;

@@ -78,9 +78,9 @@ impl PlayResult {
 }
 
 /// Runs one trial of a scenario on a healthy test cluster.
-pub async fn play(testbed: &mut Testbed, row: &Row, swept_ms: u64) -> PlayResult {
+pub async fn play(bed: &mut Testbed, row: &Row, swept_ms: u64) -> PlayResult {
     let mut outcome = PlayResult::default();
-    if let Err(error) = try_to_play(testbed, row, swept_ms, &mut outcome).await {
+    if let Err(error) = try_to_play(bed, row, swept_ms, &mut outcome).await {
         outcome.wrong.push(format!("{error:#}"));
         outcome.is_bed_lost = true;
     }
@@ -88,15 +88,15 @@ pub async fn play(testbed: &mut Testbed, row: &Row, swept_ms: u64) -> PlayResult
 }
 
 async fn try_to_play(
-    testbed: &mut Testbed,
+    bed: &mut Testbed,
     row: &Row,
     swept_ms: u64,
     outcome: &mut PlayResult,
 ) -> anyhow::Result<()> {
     if row.is_sharded() {
-        sharded::prepare(testbed).await?;
+        sharded::prepare(bed).await?;
     }
-    let mut scene = RunningScenario::begin(testbed, row.leader).await?;
+    let mut scene = RunningScenario::begin(bed, row.leader).await?;
     for step in row.steps {
         if let Err(error) = scene.step(*step, swept_ms).await {
             outcome.wrong.push(format!("{step:?}: {error:#}"));
@@ -113,21 +113,21 @@ async fn try_to_play(
 }
 
 /// Runs one phase of a soak test that started at `began`.
-pub async fn play_phase(testbed: &mut Testbed, phase: &Phase, began: Instant) -> PlayResult {
+pub async fn play_phase(bed: &mut Testbed, phase: &Phase, began: Instant) -> PlayResult {
     let mut outcome = PlayResult::default();
-    if let Err(error) = try_to_play_phase(testbed, phase, began, &mut outcome).await {
+    if let Err(error) = try_to_play_phase(bed, phase, began, &mut outcome).await {
         outcome.wrong.push(format!("{error:#}"));
     }
     outcome
 }
 
 async fn try_to_play_phase(
-    testbed: &mut Testbed,
+    bed: &mut Testbed,
     phase: &Phase,
     began: Instant,
     outcome: &mut PlayResult,
 ) -> anyhow::Result<()> {
-    let mut scene = RunningScenario::begin(testbed, phase.leader).await?;
+    let mut scene = RunningScenario::begin(bed, phase.leader).await?;
     let start = tokio::time::Instant::now();
     for timed in &phase.steps {
         tokio::time::sleep_until(start + Duration::from_millis(timed.at_ms)).await;
@@ -141,8 +141,8 @@ async fn try_to_play_phase(
     println!("{}  healed", soak::stamp(began));
     scene.end(Bounds::NONE, outcome).await?;
     if phase.steps.iter().any(|it| it.row == prepared::TAIL_ROW) {
-        let set = testbed.wait_until_whole(PATIENCE).await?;
-        prepared::end_tail(&testbed.files.mysqld(primary(&set)?)).await?;
+        let set = bed.wait_until_whole(PATIENCE).await?;
+        prepared::end_tail(&bed.files.mysqld(primary(&set)?)).await?;
     }
     Ok(())
 }
@@ -180,24 +180,24 @@ struct RunningScenario<'a> {
 }
 
 impl<'a> RunningScenario<'a> {
-    async fn begin(testbed: &'a mut Testbed, leader: Who) -> anyhow::Result<Self> {
-        let before = testbed.wait_until_whole(PATIENCE).await?;
-        let stage = Stage::new(testbed, primary(&before)?);
-        let testbed = &stage.testbed;
-        testbed.lead(stage.host(leader).await?).await?;
-        let seen = testbed.events_after(0).await?;
+    async fn begin(bed: &'a mut Testbed, leader: Who) -> anyhow::Result<Self> {
+        let before = bed.wait_until_whole(PATIENCE).await?;
+        let stage = Stage::new(bed, primary(&before)?);
+        let bed = &stage.bed;
+        bed.lead(stage.host(leader).await?).await?;
+        let seen = bed.events_after(0).await?;
         let seen = seen.iter().map(|event| event.sequence).max().unwrap_or(0);
-        let router = testbed.files.router(FRONT);
+        let router = bed.files.router(FRONT);
         let writers = Writers::start_anew(slice::from_ref(&router), KEYSPACE, WRITERS).await?;
-        let logins = testbed.tablets().into_iter().map(|(_, login)| login);
+        let logins = bed.tablets().into_iter().map(|(_, login)| login);
         let readers = Readers::start(logins.chain([router]).collect());
         ensure!(
             writers.go_on(WRITES, PATIENCE).await,
             "nothing is written: {:#?}",
             writers.so_far().errors
         );
-        let sharded = if testbed.has_second_set() {
-            Some(Workload::start(testbed).await?)
+        let sharded = if bed.has_second_set() {
+            Some(Workload::start(bed).await?)
         } else {
             None
         };
@@ -214,14 +214,14 @@ impl<'a> RunningScenario<'a> {
     }
 
     async fn step(&mut self, step: ScenarioStep, swept_ms: u64) -> anyhow::Result<()> {
-        let testbed = &self.stage.testbed;
+        let bed = &self.stage.bed;
         match step {
             ScenarioStep::Swept => tokio::time::sleep(Duration::from_millis(swept_ms)).await,
             ScenarioStep::Moves => {
                 let (epoch, old) = (self.epoch, self.before.primary.clone());
                 let has_moved =
                     |set: &ReplicaSet| set.serving && set.epoch > epoch && set.primary != old;
-                let waited = testbed.wait("a primary of a later epoch", MOVE_LIMIT, has_moved);
+                let waited = bed.wait("a primary of a later epoch", MOVE_LIMIT, has_moved);
                 let set = waited.await?;
                 self.epoch = set.epoch;
                 self.before.primary = set.primary;
@@ -230,8 +230,7 @@ impl<'a> RunningScenario<'a> {
             ScenarioStep::SecondSetMoves => {
                 let workload = self.sharded.as_ref().context("a second replica set")?;
                 let has_moved = |set: &ReplicaSet| workload.has_moved(set);
-                testbed
-                    .wait_for(Set::Second, "another primary", MOVE_LIMIT, has_moved)
+                bed.wait_for(Set::Second, "another primary", MOVE_LIMIT, has_moved)
                     .await?;
                 self.go_on().await?;
             }
@@ -246,18 +245,18 @@ impl<'a> RunningScenario<'a> {
             ScenarioStep::Blocked(words) => {
                 let says =
                     |set: &ReplicaSet| set.blocked.as_ref().is_some_and(|it| it.contains(words));
-                testbed.wait(words, SAID_LIMIT, says).await?;
+                bed.wait(words, SAID_LIMIT, says).await?;
             }
             ScenarioStep::Told(kind) => self.wait_until_told(kind).await?,
             ScenarioStep::BackedUp => {
                 // A test restore has low priority, and writers at full speed would leave it no CPU time.
                 self.writers.slow_down();
-                backups::verified(testbed).await?;
+                backups::verified(bed).await?;
             }
             ScenarioStep::Refused => self.stage.refusal()?,
             ScenarioStep::Repaired(time_ms) => {
                 let limit = LOADED_FACTOR * Duration::from_millis(time_ms);
-                testbed.wait_until_whole(limit).await?;
+                bed.wait_until_whole(limit).await?;
             }
             step => self.stage.inject(step).await?,
         }
@@ -276,7 +275,7 @@ impl<'a> RunningScenario<'a> {
     async fn wait_until_told(&self, kind: &str) -> anyhow::Result<()> {
         let deadline = Instant::now() + SAID_LIMIT;
         loop {
-            let events = self.stage.testbed.events_after(self.seen).await;
+            let events = self.stage.bed.events_after(self.seen).await;
             let told = |events: &Vec<Event>| events.iter().any(|event| event.kind == kind);
             match events {
                 Ok(events) if told(&events) => return Ok(()),
@@ -293,15 +292,15 @@ impl<'a> RunningScenario<'a> {
         self.writers.forget_gaps();
         let healed = Instant::now();
         self.stage.clear().await?;
-        let mut after = self.stage.testbed.heal(UNHINDERED).await;
+        let mut after = self.stage.bed.heal(UNHINDERED).await;
         if after.is_err() {
             // A replica may be half a minute of writes behind, and competes with the writers for CPU and disk.
             self.writers.slow_down();
-            after = self.stage.testbed.wait_until_whole(PATIENCE).await;
+            after = self.stage.bed.wait_until_whole(PATIENCE).await;
         }
         outcome.whole = healed.elapsed();
         if after.is_err() {
-            let events = self.stage.testbed.events_after(self.seen).await;
+            let events = self.stage.bed.events_after(self.seen).await;
             outcome.events = events.unwrap_or_default();
         }
         after.context("heal the bed")?;
@@ -326,7 +325,7 @@ impl<'a> RunningScenario<'a> {
         };
         // The check waits for the replicas to catch up.
         self.writers.slow_down();
-        let verdict = workload.judge(self.stage.testbed, untouched).await?;
+        let verdict = workload.judge(self.stage.bed, untouched).await?;
         println!(
             "  sharded: {} acknowledged, {} unknown, {} partly committed",
             verdict.acknowledged, verdict.unknown, verdict.partly_committed
@@ -347,12 +346,12 @@ impl<'a> RunningScenario<'a> {
     async fn judge(mut self, bounds: &Bounds, outcome: &mut PlayResult) -> anyhow::Result<()> {
         let ledger = self.writers.finish().await;
         // Read the state again now: a failover may have been in progress while the cluster looked healthy.
-        let mut after = self.stage.testbed.wait_until_whole(PATIENCE).await?;
+        let mut after = self.stage.bed.wait_until_whole(PATIENCE).await?;
         let read = self.readers.finish().await;
         if let Some(prepared) = self.stage.prepared.take() {
-            let testbed = &self.stage.testbed;
-            let primary = testbed.files.mysqld(primary(&after)?);
-            let wrong = prepared.end(&testbed.tablets(), &primary).await?;
+            let bed = &self.stage.bed;
+            let primary = bed.files.mysqld(primary(&after)?);
+            let wrong = prepared.end(&bed.tablets(), &primary).await?;
             outcome.wrong.extend(wrong);
         }
         outcome.acknowledged += ledger.acknowledged.len();
@@ -361,7 +360,7 @@ impl<'a> RunningScenario<'a> {
         if let Some(Err(error)) = &self.stage.switchover {
             outcome.errors.push(format!("{error:#}"));
         }
-        outcome.events = self.stage.testbed.events_after(self.seen).await?;
+        outcome.events = self.stage.bed.events_after(self.seen).await?;
         // Use the state from the scenario's start; `Moves` steps advance a separate copy of the epoch.
         let before = ReplicaSet {
             primary: None,
@@ -374,8 +373,8 @@ impl<'a> RunningScenario<'a> {
         };
         // Repeat if the epoch changes: a failing primary serves until another can take over, maybe during this check.
         let wrong = loop {
-            let wrong = verdict::check(self.stage.testbed, &promises, &after).await?;
-            let now = self.stage.testbed.wait_until_whole(PATIENCE).await?;
+            let wrong = verdict::check(self.stage.bed, &promises, &after).await?;
+            let now = self.stage.bed.wait_until_whole(PATIENCE).await?;
             if now.epoch == after.epoch {
                 break wrong;
             }

@@ -17,10 +17,10 @@ use super::{
 use crate::cluster::view::ReplicaSet;
 
 /// Adds the second replica set and the sharded keyspace to the test cluster, unless it has them.
-pub async fn prepare(testbed: &mut Testbed) -> anyhow::Result<()> {
-    if !testbed.has_second_set() {
-        testbed.add_second_set().await?;
-        keyspace::create(testbed).await?;
+pub async fn prepare(bed: &mut Testbed) -> anyhow::Result<()> {
+    if !bed.has_second_set() {
+        bed.add_second_set().await?;
+        keyspace::create(bed).await?;
     }
     Ok(())
 }
@@ -47,10 +47,10 @@ pub struct Verdict {
 
 impl Workload {
     /// Starts with an empty table, and returns when writes of every kind succeed.
-    pub async fn start(testbed: &Testbed) -> anyhow::Result<Self> {
-        let before = testbed.show(Set::Second).await?;
-        keyspace::clear(testbed).await?;
-        let writers = Writers::start(&testbed.files.router(FRONT));
+    pub async fn start(bed: &Testbed) -> anyhow::Result<Self> {
+        let before = bed.show(Set::Second).await?;
+        keyspace::clear(bed).await?;
+        let writers = Writers::start(&bed.files.router(FRONT));
         writers.go_on(PATIENCE).await?;
         Ok(Self { writers, before })
     }
@@ -66,11 +66,11 @@ impl Workload {
     }
 
     /// Stops the writers after the repair, and compares their responses with the rows. No fault targeted `untouched`.
-    pub async fn judge(self, testbed: &Testbed, untouched: Option<Set>) -> anyhow::Result<Verdict> {
+    pub async fn judge(self, bed: &Testbed, untouched: Option<Set>) -> anyhow::Result<Verdict> {
         self.go_on(PATIENCE).await?;
         let history = self.writers.finish().await?;
         let writes = &history.writes;
-        let mut wrong = ledger::violations(writes, &keyspace::rows(testbed).await?);
+        let mut wrong = ledger::violations(writes, &keyspace::rows(bed).await?);
         let mut untouched_gap = Duration::ZERO;
         if let Some(set) = untouched {
             untouched_gap = ledger::longest_gap(writes, set);
@@ -84,8 +84,7 @@ impl Workload {
             }
         }
         // The scenario's own bounds already limit the epochs of the first set.
-        if untouched == Some(Set::Second)
-            && testbed.show(Set::Second).await?.epoch != self.before.epoch
+        if untouched == Some(Set::Second) && bed.show(Set::Second).await?.epoch != self.before.epoch
         {
             wrong.push("the untouched second set has a new epoch".to_owned());
         }

@@ -136,22 +136,21 @@ fn rows_of_a_phase(random: &mut Random, deck: &[&'static Row]) -> Vec<&'static R
 
 /// Runs phases for `minutes`, or until a check fails. Restores every `restore_minutes` and at the end (0: no backups).
 pub async fn run(
-    testbed: &mut Testbed,
+    bed: &mut Testbed,
     (minutes, restore_minutes): (u64, u64),
     seed: u64,
     file: &Path,
 ) -> anyhow::Result<bool> {
     if restore_minutes > 0 {
-        backups::add_store(testbed).await?;
-        testbed
-            .vtctl(&["backup", "schedule", "--every", BACKUP_PERIOD])
+        backups::add_store(bed).await?;
+        bed.vtctl(&["backup", "schedule", "--every", BACKUP_PERIOD])
             .await?;
-        backups::verified(testbed).await?;
+        backups::verified(bed).await?;
     }
     let is_sharded = env::var("VT_SOAK_SHARDED").is_ok_and(|value| value == "1");
     if is_sharded {
         // After the schedule, so that only the first set is backed up: restores read only its table.
-        sharded::prepare(testbed).await?;
+        sharded::prepare(bed).await?;
     }
     let began = Instant::now();
     let end = began + Duration::from_secs(60 * minutes);
@@ -166,7 +165,7 @@ pub async fn run(
         }
         line.phases += 1;
         line.injections += phase.steps.len();
-        let outcome = play::play_phase(testbed, &phase, began).await;
+        let outcome = play::play_phase(bed, &phase, began).await;
         tell(line.phases, &outcome, began);
         line.acknowledged += outcome.acknowledged;
         line.unknown += outcome.unknown;
@@ -182,7 +181,7 @@ pub async fn run(
         let is_due = restore_minutes > 0 && Instant::now() >= end.min(began + next);
         if let Some(moment) = moment.take_if(|_| is_due && line.wrong.is_empty()) {
             (line.restores, phases) = (line.restores + 1, 0);
-            let told = backups::restore(testbed, &moment)
+            let told = backups::restore(bed, &moment)
                 .await
                 .unwrap_or_else(|error| {
                     line.wrong.push(format!("{error:#}"));

@@ -39,7 +39,7 @@ const SESSION_PAUSE: Duration = Duration::from_millis(20);
 
 /// The test cluster, with the state of the scenario that is running on it.
 pub struct Stage<'a> {
-    pub testbed: &'a mut Testbed,
+    pub bed: &'a mut Testbed,
     /// The host that was primary.
     primary: usize,
     /// How the last switchover ended.
@@ -51,9 +51,9 @@ pub struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(testbed: &'a mut Testbed, primary: usize) -> Self {
+    pub fn new(bed: &'a mut Testbed, primary: usize) -> Self {
         Self {
-            testbed,
+            bed,
             primary,
             switchover: None,
             prepared: None,
@@ -73,10 +73,10 @@ impl<'a> Stage<'a> {
             Who::Replicas => vec![next(1), next(2)],
             Who::All => (0..HOSTS).collect(),
             Who::Front => vec![FRONT],
-            Who::Donor => vec![backups::donor(self.testbed).await?],
-            Who::Leader => vec![self.testbed.leader().await?],
-            Who::SecondSetPrimary => vec![primary(&self.testbed.show(Set::Second).await?)?],
-            Who::Present => vec![primary(&self.testbed.replica_set().await?)?],
+            Who::Donor => vec![backups::donor(self.bed).await?],
+            Who::Leader => vec![self.bed.leader().await?],
+            Who::SecondSetPrimary => vec![primary(&self.bed.show(Set::Second).await?)?],
+            Who::Present => vec![primary(&self.bed.replica_set().await?)?],
         })
     }
 
@@ -105,20 +105,17 @@ impl<'a> Stage<'a> {
                 return self.pairs(from, to, cut).await;
             }
             ScenarioStep::Lose(percent) => return network::lose(percent),
-            ScenarioStep::HealNetwork => return network::heal(self.testbed.hosts.len()),
+            ScenarioStep::HealNetwork => return network::heal(self.bed.hosts.len()),
             ScenarioStep::Pause(pause_ms) => {
                 tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                 return Ok(());
             }
             ScenarioStep::RefuseSchema(text) => {
                 let words = ["schema", "apply", "--keyspace", KEYSPACE, "--sql", text];
-                ensure!(
-                    self.testbed.vtctl(&words).await.is_err(),
-                    "it was carried out"
-                );
+                ensure!(self.bed.vtctl(&words).await.is_err(), "it was carried out");
                 return Ok(());
             }
-            ScenarioStep::BeginBackup => return backups::begin(self.testbed).await,
+            ScenarioStep::BeginBackup => return backups::begin(self.bed).await,
             ScenarioStep::Switchover(who) => return self.switch_over(who).await,
             ScenarioStep::SwitchoverWhenFit(who) => return self.switchover_when_fit(who).await,
             ScenarioStep::BeginSwitchover(who) => {
@@ -131,7 +128,7 @@ impl<'a> Stage<'a> {
                     &to,
                     "--no-wait",
                 ];
-                return self.testbed.vtctl(&words).await.map(drop);
+                return self.bed.vtctl(&words).await.map(drop);
             }
             ScenarioStep::Repeat(times, steps) => {
                 for step in (0..times).flat_map(|_| steps) {
@@ -143,7 +140,7 @@ impl<'a> Stage<'a> {
                 for _ in 0..times {
                     Box::pin(self.inject(ScenarioStep::Isolate(who))).await?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
-                    network::heal(self.testbed.hosts.len())?;
+                    network::heal(self.bed.hosts.len())?;
                     tokio::time::sleep(Duration::from_millis(time_ms)).await;
                 }
                 return Ok(());
@@ -174,7 +171,7 @@ impl<'a> Stage<'a> {
     }
 
     async fn inject_at(&mut self, step: ScenarioStep, number: usize) -> anyhow::Result<()> {
-        let host = &mut self.testbed.hosts[number];
+        let host = &mut self.bed.hosts[number];
         if matches!(step, ScenarioStep::Fill(_) | ScenarioStep::Freeze(_)) {
             let disk = host.disk()?;
             // On a frozen disk this step would hang, and on a broken one it would have no effect.
@@ -186,7 +183,7 @@ impl<'a> Stage<'a> {
         match step {
             ScenarioStep::Signal(_, programs, signal) => host.signal(programs, signal),
             ScenarioStep::Start(_) => host.start(),
-            ScenarioStep::Isolate(_) => network::isolate(number, self.testbed.hosts.len()),
+            ScenarioStep::Isolate(_) => network::isolate(number, self.bed.hosts.len()),
             ScenarioStep::Freeze(_) => host.disk()?.freeze(),
             ScenarioStep::Thaw(_) => host.disk()?.thaw(),
             ScenarioStep::Fill(_) => host.disk()?.fill(),
@@ -205,7 +202,7 @@ impl<'a> Stage<'a> {
                 self.hold_as_client(number, statements).await
             }
             ScenarioStep::Begin(_, statements) => {
-                let options = self.testbed.files.admin(number);
+                let options = self.bed.files.admin(number);
                 self.tasks.spawn(async move {
                     if let Ok(mut session) = Conn::new(options).await {
                         for statement in statements {
@@ -216,7 +213,7 @@ impl<'a> Stage<'a> {
                 Ok(())
             }
             ScenarioStep::BeginAsRoot(_, statement) => {
-                let mut client = self.testbed.files.root(number)?;
+                let mut client = self.bed.files.root(number)?;
                 client.args(["--execute", statement]);
                 self.children.push(client.spawn()?);
                 Ok(())
@@ -224,12 +221,12 @@ impl<'a> Stage<'a> {
             ScenarioStep::Load(_, load) => self.load(number, load),
             ScenarioStep::SlowDown(_, rate_kbit) => network::slow_down(number, rate_kbit),
             ScenarioStep::Prepare(_) => {
-                let login = self.testbed.files.mysqld(number);
+                let login = self.bed.files.mysqld(number);
                 self.prepared.insert(Prepared::random()).begin(&login).await
             }
             ScenarioStep::CommitPrepared(_) => {
                 let prepared = self.prepared.as_mut().context("nothing is prepared")?;
-                prepared.commit(self.testbed.files.mysqld(number));
+                prepared.commit(self.bed.files.mysqld(number));
                 Ok(())
             }
             _ => bail!("{step:?} is done to no host"),
@@ -238,26 +235,26 @@ impl<'a> Stage<'a> {
 
     /// Simulates a power loss: the host stops instantly, and restarts with a new boot id.
     fn lose_power(&mut self, number: usize) -> anyhow::Result<()> {
-        let host = &mut self.testbed.hosts[number];
+        let host = &mut self.bed.hosts[number];
         host.signal(EVERYTHING, Signal::SIGKILL)?;
         host.disk()?.forget()?;
         host.start_over()?;
-        let file = self.testbed.files.directory.join("boot_id");
+        let file = self.bed.files.directory.join("boot_id");
         let id = format!("{:032x}", rand::random::<u128>());
         let parts = [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]];
         fs::write(&file, parts.join("-") + "\n")?;
         let arguments = ["--bind".as_ref(), file.as_os_str(), BOOT_ID.as_ref()];
         run_with("mount", arguments)?;
-        self.testbed.hosts[number].start()
+        self.bed.hosts[number].start()
     }
 
     /// Opens a session on a host's mysqld, runs these statements, and returns the session.
     pub async fn sql(&self, host: usize, statements: &[&str]) -> anyhow::Result<Conn> {
-        session_after(self.testbed.files.admin(host), statements).await
+        session_after(self.bed.files.admin(host), statements).await
     }
 
     async fn hold_as_client(&mut self, host: usize, statements: &[&str]) -> anyhow::Result<()> {
-        let options = self.testbed.files.mysqld(host).options(None);
+        let options = self.bed.files.mysqld(host).options(None);
         self.held.push(session_after(options, statements).await?);
         Ok(())
     }
@@ -280,7 +277,7 @@ impl<'a> Stage<'a> {
 
     /// Starts `count` sessions that each run `statement`, and reconnect whenever they end.
     fn sessions(&mut self, host: usize, count: usize, statement: &'static str) {
-        let login = self.testbed.files.mysqld(host);
+        let login = self.bed.files.mysqld(host);
         for _ in 0..count {
             let login = login.clone();
             self.tasks.spawn(async move {
@@ -308,7 +305,7 @@ impl<'a> Stage<'a> {
     async fn switch_over(&mut self, who: Who) -> anyhow::Result<()> {
         let to = alias(self.host(who).await?);
         let words = ["replica-set", "switchover", REPLICA_SET, "--to", &to];
-        self.switchover = Some(self.testbed.vtctl(&words).await);
+        self.switchover = Some(self.bed.vtctl(&words).await);
         Ok(())
     }
 

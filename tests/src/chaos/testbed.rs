@@ -65,15 +65,15 @@ impl Testbed {
         network::make(HOSTS_MAX).context("make a network between namespaces")?;
         let files = Files::write(programs, directory)?;
         let hosts = (0..=FRONT).map(|number| Host::make(number, &files));
-        let mut testbed = Self {
+        let mut bed = Self {
             hosts: hosts.collect::<anyhow::Result<_>>()?,
             files,
         };
-        testbed.hosts.iter_mut().try_for_each(Host::start)?;
-        testbed.wait_until_whole(FIRST_START).await?;
+        bed.hosts.iter_mut().try_for_each(Host::start)?;
+        bed.wait_until_whole(FIRST_START).await?;
         let create = ["keyspace", "create", KEYSPACE, "--replica-set", REPLICA_SET];
-        testbed.vtctl(&create).await?;
-        Ok(testbed)
+        bed.vtctl(&create).await?;
+        Ok(bed)
     }
 
     /// Starts three more hosts, with the tablets of the second replica set, and waits until it serves.

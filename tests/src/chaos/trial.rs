@@ -59,13 +59,13 @@ impl fmt::Display for TrialResult {
 }
 
 /// Injects the fault once into a healthy cluster. Fails if a write is lost or the cluster does not recover.
-pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialResult> {
-    let before = testbed.wait_until_whole(PATIENCE).await?;
+pub async fn play(bed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialResult> {
+    let before = bed.wait_until_whole(PATIENCE).await?;
     let host = primary(&before)?;
-    testbed.lead(fault.leader(host)).await?;
-    let seen = testbed.events_after(0).await?;
+    bed.lead(fault.leader(host)).await?;
+    let seen = bed.events_after(0).await?;
     let seen = seen.iter().map(|event| event.sequence).max().unwrap_or(0);
-    let writers = Writers::start_anew(&[testbed.files.router(FRONT)], KEYSPACE, WRITERS).await?;
+    let writers = Writers::start_anew(&[bed.files.router(FRONT)], KEYSPACE, WRITERS).await?;
     let went_on = writers.go_on(WRITES_BETWEEN, PATIENCE).await;
     ensure!(
         went_on,
@@ -74,10 +74,10 @@ pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialRe
     );
 
     let began = Instant::now();
-    fault.inject(testbed, host).await?;
+    fault.inject(bed, host).await?;
     let served = if fault.moves_primary() {
         let serves = |set: &ReplicaSet| set.epoch > before.epoch && set.serving;
-        let waited = testbed.wait("a primary of a later epoch", FAILOVER_LIMIT, serves);
+        let waited = bed.wait("a primary of a later epoch", FAILOVER_LIMIT, serves);
         waited.await.is_ok()
     } else {
         tokio::time::sleep(UNDISTURBED).await;
@@ -91,7 +91,7 @@ pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialRe
     } else {
         Instant::now()
     };
-    testbed.heal(PATIENCE).await?;
+    bed.heal(PATIENCE).await?;
     let whole = healed.elapsed();
     ensure!(
         writers.go_on(WRITES_BETWEEN, PATIENCE).await,
@@ -99,9 +99,9 @@ pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialRe
         writers.so_far().errors
     );
     let ledger = writers.finish().await;
-    data::check_tablets(&testbed.tablets(), KEYSPACE, &ledger).await?;
+    data::check_tablets(&bed.tablets(), KEYSPACE, &ledger).await?;
     let phases = if fault.moves_primary() {
-        testbed.why().await?.phases(gap_end)
+        bed.why().await?.phases(gap_end)
     } else {
         Vec::new()
     };
@@ -112,7 +112,7 @@ pub async fn play(testbed: &mut Testbed, fault: Fault) -> anyhow::Result<TrialRe
         acknowledged: ledger.acknowledged.len(),
         unknown: ledger.unknown.len(),
         refused: ledger.refused,
-        events: testbed.events_after(seen).await?,
+        events: bed.events_after(seen).await?,
         errors: ledger.errors,
     })
 }

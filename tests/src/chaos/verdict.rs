@@ -28,11 +28,11 @@ pub struct Promises {
 
 /// Returns one sentence for each violation, or an error if the checks cannot be run.
 pub async fn check(
-    testbed: &Testbed,
+    bed: &Testbed,
     promises: &Promises,
     after: &ReplicaSet,
 ) -> anyhow::Result<Vec<String>> {
-    let tablets = testbed.tablets();
+    let tablets = bed.tablets();
     let holdings = data::wait_until_equal(&tablets, KEYSPACE).await?;
     let open: Vec<_> = holdings.iter().filter(|(_, it)| it.is_open).collect();
     let mut wrong = Vec::new();

@@ -27,7 +27,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Executes a fault plan.
 pub struct Faults {
-    pub testbed: Testbed,
+    pub bed: Testbed,
     pub diary: Arc<Diary>,
     pub observed: Arc<Observed>,
     pub random: Random,
@@ -47,7 +47,7 @@ impl Faults {
             }
             self.wait(episode.hold)?;
             self.diary.note("heal");
-            self.testbed.heal()?;
+            self.bed.heal()?;
             self.wait(episode.rest)?;
         }
         Ok(self)
@@ -57,7 +57,7 @@ impl Faults {
     pub fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + time;
         loop {
-            for found in self.testbed.ended_by_themselves()? {
+            for found in self.bed.ended_by_themselves()? {
                 self.diary.find(found);
             }
             let left = end.saturating_duration_since(Instant::now());
@@ -94,7 +94,7 @@ impl Faults {
     }
 
     fn hit(&mut self, injury: Injury, number: usize) -> anyhow::Result<()> {
-        let member = &mut self.testbed.members[number];
+        let member = &mut self.bed.members[number];
         let mut peers = network::others(number, MEMBERS);
         match injury {
             Injury::Kill => member.kill(),

@@ -56,7 +56,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     let plan = plan(settings.seed, settings.seconds);
     let hosts: Vec<String> = (0..MEMBERS).map(network::address).collect();
     let shown = pki::make(&settings.directory, &hosts)?;
-    let testbed = Testbed::make(&settings.program, &settings.directory)?;
+    let bed = Testbed::make(&settings.program, &settings.directory)?;
     let began = Instant::now();
     let diary = Arc::new(Diary::begin(began));
     let stage = Stage {
@@ -74,7 +74,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Vec<String>> {
     let mut random = Random::new(settings.seed);
     let crowd = Crowd::gather(&mut random, &shown.operator, &stage)?;
     let faults = Faults {
-        testbed,
+        bed,
         diary: diary.clone(),
         observed,
         random: random.fork("faults"),
@@ -167,13 +167,13 @@ async fn finish(
     let read = verdict::read_everywhere(register, &stage.recorder).await;
     found.extend(read.err().map(|it| it.to_string()));
     if !found.is_empty() {
-        for member in &faults.testbed.members {
+        for member in &faults.bed.members {
             member.tell_threads()?;
         }
     }
     faults.wait(Duration::ZERO)?;
     found.extend(stage.diary.findings());
-    found.extend(verdict::bad_words(&faults.testbed));
+    found.extend(verdict::bad_words(&faults.bed));
     let (history, places) = (stage.recorder.so_far(), stage.recorder.places());
     found.extend(crowd.watchers_end(&history).await);
     let judge = move || verdict::judge(&history, &places);

@@ -19,13 +19,13 @@ impl Testbed {
         namespaces::hide_names()?;
         network::make(MEMBERS).context("make a network between namespaces")?;
         let members = (0..MEMBERS).map(|number| Member::make(number, program, directory));
-        let mut testbed = Self {
+        let mut bed = Self {
             members: members.collect::<anyhow::Result<_>>()?,
         };
-        for member in &mut testbed.members {
+        for member in &mut bed.members {
             member.start()?;
         }
-        Ok(testbed)
+        Ok(bed)
     }
 
     /// Repairs all faults, and restarts stopped members.

@@ -111,9 +111,9 @@ pub fn judge(history: &History, places: &[TimedAnswer]) -> Vec<String> {
 }
 
 /// The lines of the members' logs that show a panic or a broken invariant.
-pub fn bad_words(testbed: &Testbed) -> Vec<String> {
+pub fn bad_words(bed: &Testbed) -> Vec<String> {
     let mut found = Vec::new();
-    for member in &testbed.members {
+    for member in &bed.members {
         let said = member.said();
         let bad = said
             .lines()

@@ -29,11 +29,11 @@ fn used_bytes(path: &Path) -> u64 {
 
 /// Runs `work` while another session writes. Returns when each write began and was acknowledged.
 async fn writing<T>(
-    testbed: &Testbed,
+    bed: &Testbed,
     statement: fn(usize) -> String,
     work: impl Future<Output = T>,
 ) -> (T, Vec<(Instant, Instant)>) {
-    let mut session = Session::open(&testbed.live.server).await;
+    let mut session = Session::open(&bed.live.server).await;
     let (stop, mut stopped) = oneshot::channel();
     let writer = tokio::spawn(async move {
         let mut times = Vec::new();
@@ -57,13 +57,9 @@ fn p99_ms(times: &[(Instant, Instant)]) -> f64 {
     percentile(&mut each.collect::<Vec<_>>(), 99)
 }
 
-pub async fn writers_and_disk(testbed: &Testbed, figures: &mut Figures) {
+pub async fn writers_and_disk(bed: &Testbed, figures: &mut Figures) {
     let update = |round| format!("UPDATE d.t SET n = n + 1 WHERE id = {}", round % 1000);
-    let (order, store, work_dir) = (
-        testbed.order("costs"),
-        testbed.store.clone(),
-        testbed.path("work"),
-    );
+    let (order, store, work_dir) = (bed.order("costs"), bed.store.clone(), bed.path("work"));
     // In production a backup runs in its own process, so here it gets a thread that the writer does not share.
     let copying = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -82,8 +78,8 @@ pub async fn writers_and_disk(testbed: &Testbed, figures: &mut Figures) {
         }
         (peak, copying.await.unwrap())
     };
-    let (((peak, manifest), seconds), with) = writing(testbed, update, timed(watching)).await;
-    let ((), without) = writing(testbed, update, sleep(Duration::from_secs_f64(seconds))).await;
+    let (((peak, manifest), seconds), with) = writing(bed, update, timed(watching)).await;
+    let ((), without) = writing(bed, update, sleep(Duration::from_secs_f64(seconds))).await;
     let mib = |bytes| bytes as f64 / f64::from(1 << 20);
     figures.add(
         "T4 free disk needed, MiB / data",
@@ -100,32 +96,23 @@ pub async fn writers_and_disk(testbed: &Testbed, figures: &mut Figures) {
 }
 
 /// Simulates losing the host: the archiver stops at the writer's last commit, and its spool is lost.
-pub async fn loss_and_dropped_table(testbed: &Testbed, figures: &mut Figures) {
-    testbed
-        .live
+pub async fn loss_and_dropped_table(bed: &Testbed, figures: &mut Figures) {
+    bed.live
         .sql("CREATE TABLE d.orders (id INT PRIMARY KEY)")
         .await;
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    archiver.catch_up(&testbed.live).await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    archiver.catch_up(&bed.live).await;
     let until_the_end = async {
         sleep(Duration::from_millis(rand::random_range(3_000..4_000))).await;
         archiver.stop().await;
     };
     let insert = |id| format!("INSERT INTO d.orders VALUES ({id})");
-    let ((), times) = writing(testbed, insert, until_the_end).await;
-    fs::remove_dir_all(testbed.path("spool")).unwrap();
-    let restored = testbed
-        .restore(Moment::Latest, "costs", "copy")
-        .await
-        .unwrap();
-    let missing = testbed
-        .live
-        .executed()
-        .await
-        .subtract(&restored.gtid)
-        .count() as usize;
+    let ((), times) = writing(bed, insert, until_the_end).await;
+    fs::remove_dir_all(bed.path("spool")).unwrap();
+    let restored = bed.restore(Moment::Latest, "costs", "copy").await.unwrap();
+    let missing = bed.live.executed().await.subtract(&restored.gtid).count() as usize;
     let (server, kept) = (
-        Running::start(&testbed.path("copy")).await,
+        Running::start(&bed.path("copy")).await,
         times.len() - missing,
     );
     // Only the writes after the position that the restore reports are missing.
@@ -142,39 +129,35 @@ pub async fn loss_and_dropped_table(testbed: &Testbed, figures: &mut Figures) {
         2.0,
     );
 
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    testbed.live.sql("DROP TABLE d.orders").await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    bed.live.sql("DROP TABLE d.orders").await;
     let (rows, seconds) = timed(async {
-        archiver.catch_up(&testbed.live).await;
+        archiver.catch_up(&bed.live).await;
         let progress = Progress::default();
-        let found = testbed
+        let found = bed
             .store
-            .find_statement(&testbed.prefix, "DROP TABLE orders", &[], Duration::MAX)
+            .find_statement(&bed.prefix, "DROP TABLE orders", &[], Duration::MAX)
             .await
             .unwrap()
             .unwrap();
         let before = Moment::Before(found.gtid);
         let order = Beside {
-            plan: testbed
-                .store
-                .plan(&testbed.prefix, &before, None)
-                .await
-                .unwrap(),
+            plan: bed.store.plan(&bed.prefix, &before, None).await.unwrap(),
             mysqld: mysqld(),
-            work_dir: testbed.path("beside"),
-            into: testbed.live.server.clone(),
+            work_dir: bed.path("beside"),
+            into: bed.live.server.clone(),
             schemas: vec![("d".into(), "side".into())],
             tables: vec!["orders".into()],
         };
-        Box::pin(vt_backup::restore_beside(&testbed.store, &order, &progress))
+        Box::pin(vt_backup::restore_beside(&bed.store, &order, &progress))
             .await
             .unwrap();
-        testbed.live.sql("SELECT COUNT(*) FROM side.orders").await
+        bed.live.sql("SELECT COUNT(*) FROM side.orders").await
     })
     .await;
     assert_eq!(rows, times.len().to_string());
     archiver.stop().await;
-    testbed.live.sql("DROP DATABASE side").await;
+    bed.live.sql("DROP DATABASE side").await;
     figures.add(
         "T10 a dropped table is found and readable, s / bound",
         "1.0",

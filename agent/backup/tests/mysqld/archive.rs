@@ -22,41 +22,34 @@ fn write(what: &str) -> String {
 
 #[tokio::test]
 async fn point_in_time_restores_work_after_archiver_restarts_a_store_outage_and_a_failover() {
-    let testbed = Testbed::new().await;
-    testbed.live.sql("CREATE DATABASE first").await;
-    testbed.take(testbed.order("base")).await.unwrap();
-    testbed.live.sql(TABLES).await;
-    archivers_come_and_go(&testbed).await;
-    the_store_is_away(&testbed).await;
-    probes_that_wait_are_not_lost(&testbed).await;
-    a_dropped_table_comes_back_beside(&testbed).await;
-    let (next, order) = a_failover_takes_a_tail_back(&testbed).await;
-    gaps_and_contradictions_are_told(&testbed, &next, order).await;
+    let bed = Testbed::new().await;
+    bed.live.sql("CREATE DATABASE first").await;
+    bed.take(bed.order("base")).await.unwrap();
+    bed.live.sql(TABLES).await;
+    archivers_come_and_go(&bed).await;
+    the_store_is_away(&bed).await;
+    probes_that_wait_are_not_lost(&bed).await;
+    a_dropped_table_comes_back_beside(&bed).await;
+    let (next, order) = a_failover_takes_a_tail_back(&bed).await;
+    gaps_and_contradictions_are_told(&bed, &next, order).await;
 }
 
-async fn archivers_come_and_go(testbed: &Testbed) {
-    if !testbed
-        .live
-        .sql("SELECT @@version")
-        .await
-        .starts_with("8.0.")
-    {
-        testbed
-            .live
+async fn archivers_come_and_go(bed: &Testbed) {
+    if !bed.live.sql("SELECT @@version").await.starts_with("8.0.") {
+        bed.live
             .sql(&format!(
                 "SET gtid_next = 'AUTOMATIC:tag'; {}",
                 write("tagged")
             ))
             .await;
     }
-    testbed
-        .live
+    bed.live
         .sql(&format!(
             "SET binlog_transaction_compression = ON; {}",
             write("compressed")
         ))
         .await;
-    let writer = testbed.live.repeat(2, |round| {
+    let writer = bed.live.repeat(2, |round| {
         if round % 100 == 99 {
             "FLUSH BINARY LOGS".into()
         } else {
@@ -64,12 +57,11 @@ async fn archivers_come_and_go(testbed: &Testbed) {
         }
     });
     for round in 0..12 {
-        let mut archiver = testbed.archive(testbed.following(&testbed.live));
+        let mut archiver = bed.archive(bed.following(&bed.live));
         archiver.until(|status| status.connected).await;
         if round == 5 {
             // This transaction is larger than a MySQL packet, and larger than two segments.
-            testbed
-                .live
+            bed.live
                 .sql("INSERT INTO d.log (filler) VALUES (REPEAT('a', 17e6)), (REPEAT('b', 9e6))")
                 .await;
         }
@@ -79,42 +71,33 @@ async fn archivers_come_and_go(testbed: &Testbed) {
     writer.stop().await;
 }
 
-async fn the_store_is_away(testbed: &Testbed) {
-    let mut archiver = testbed.archive(Archive {
+async fn the_store_is_away(bed: &Testbed) {
+    let mut archiver = bed.archive(Archive {
         spool_bytes_max: 5000,
-        ..testbed.following(&testbed.live)
+        ..bed.following(&bed.live)
     });
-    let before = archiver.catch_up(&testbed.live).await;
-    fs::rename(testbed.path("store"), testbed.path("unmounted")).unwrap();
-    fs::create_dir(testbed.path("store")).unwrap();
-    let writer = testbed.live.repeat(20, |_| write("spooled"));
+    let before = archiver.catch_up(&bed.live).await;
+    fs::rename(bed.path("store"), bed.path("unmounted")).unwrap();
+    fs::create_dir(bed.path("store")).unwrap();
+    let writer = bed.live.repeat(20, |_| write("spooled"));
     archiver
         .until(|status| !status.connected && status.problem.is_some() && status.spool_bytes > 5000)
         .await;
     writer.stop().await;
     assert_eq!(archiver.status.borrow().archived, before);
     // This fails if anything was written into the empty mount point.
-    fs::rename(testbed.path("unmounted"), testbed.path("store")).unwrap();
-    let (end, now) = (archiver.catch_up(&testbed.live).await, vt_store::now_ms());
+    fs::rename(bed.path("unmounted"), bed.path("store")).unwrap();
+    let (end, now) = (archiver.catch_up(&bed.live).await, vt_store::now_ms());
     archiver
         .until(|status| {
             status.problem.is_none() && status.spool_bytes == 0 && status.fresh_ms > now
         })
         .await;
     archiver.stop().await;
+    assert_eq!(bed.store.coverage(&bed.prefix).await.unwrap().archived, end);
     assert_eq!(
-        testbed
-            .store
-            .coverage(&testbed.prefix)
-            .await
-            .unwrap()
-            .archived,
-        end
-    );
-    assert_eq!(
-        testbed
-            .store
-            .check(&testbed.prefix, true, &Progress::default())
+        bed.store
+            .check(&bed.prefix, true, &Progress::default())
             .await
             .unwrap()
             .problems,
@@ -122,71 +105,57 @@ async fn the_store_is_away(testbed: &Testbed) {
     );
 }
 
-async fn probes_that_wait_are_not_lost(testbed: &Testbed) {
-    testbed
-        .live
+async fn probes_that_wait_are_not_lost(bed: &Testbed) {
+    bed.live
         .sql("CREATE DATABASE vitrail; CREATE TABLE vitrail.write_probes (id INT PRIMARY KEY)")
         .await;
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    archiver.catch_up(&testbed.live).await;
-    testbed
-        .live
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    archiver.catch_up(&bed.live).await;
+    bed.live
         .sql("INSERT INTO vitrail.write_probes VALUES (1)")
         .await;
-    let (end, now) = (testbed.live.executed().await, vt_store::now_ms());
+    let (end, now) = (bed.live.executed().await, vt_store::now_ms());
     // Wait for two heartbeats: at least the second one was sent after the probe write.
     archiver.until(|status| status.fresh_ms > now + 400).await;
     archiver.stop().await;
     let stored = Box::pin(async {
-        while testbed
-            .store
-            .coverage(&testbed.prefix)
-            .await
-            .unwrap()
-            .archived
-            != end
-        {
+        while bed.store.coverage(&bed.prefix).await.unwrap().archived != end {
             sleep(Duration::from_millis(20)).await;
         }
     });
     timeout(PATIENCE, stored).await.unwrap();
 }
 
-async fn a_dropped_table_comes_back_beside(testbed: &Testbed) {
+async fn a_dropped_table_comes_back_beside(bed: &Testbed) {
     let content = |schema| {
         format!("SELECT *, hidden, f + 0e0, HEX(raw), HEX(b), HEX(p) FROM {schema}.`ord``ers`")
     };
-    let (rows, before) = (
-        testbed.live.sql(&content("d")).await,
-        testbed.live.executed().await,
-    );
-    testbed
-        .live
+    let (rows, before) = (bed.live.sql(&content("d")).await, bed.live.executed().await);
+    bed.live
         .sql(&format!(
             "DROP TABLE IF EXISTS d.`ord``ers`; {}",
             write("later")
         ))
         .await;
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    archiver.catch_up(&testbed.live).await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    archiver.catch_up(&bed.live).await;
     archiver.stop().await;
-    let found = testbed
+    let found = bed
         .store
-        .find_statement(&testbed.prefix, "drop table d.ord`ers", &[], PATIENCE)
+        .find_statement(&bed.prefix, "drop table d.ord`ers", &[], PATIENCE)
         .await
         .unwrap()
         .unwrap();
     assert_eq!(found.tables, ["d."]);
-    let plan = testbed
+    let plan = bed
         .store
-        .plan(&testbed.prefix, &Moment::Before(found.gtid.clone()), None)
+        .plan(&bed.prefix, &Moment::Before(found.gtid.clone()), None)
         .await
         .unwrap();
     assert_eq!(
-        testbed
-            .store
+        bed.store
             .plan(
-                &testbed.prefix,
+                &bed.prefix,
                 &Moment::Time {
                     unix_us: found.time_us - 1
                 },
@@ -199,19 +168,18 @@ async fn a_dropped_table_comes_back_beside(testbed: &Testbed) {
     let order = Beside {
         plan,
         mysqld: mysqld(),
-        work_dir: testbed.path("beside"),
-        into: testbed.live.server.clone(),
+        work_dir: bed.path("beside"),
+        into: bed.live.server.clone(),
         schemas: vec![("d".into(), "side".into())],
         tables: vec!["ord`ers".into()],
     };
     let run = || {
-        let (store, order) = (testbed.store.clone(), order.clone());
+        let (store, order) = (bed.store.clone(), order.clone());
         tokio::spawn(async move {
             vt_backup::restore_beside(&store, &order, &Progress::default()).await
         })
     };
-    testbed
-        .live
+    bed.live
         .sql("CREATE DATABASE side; CREATE TABLE side._vt_restoring_left (i INT)")
         .await;
     let restored = run().await.unwrap().unwrap();
@@ -219,32 +187,30 @@ async fn a_dropped_table_comes_back_beside(testbed: &Testbed) {
         (restored.gtid, restored.tables, restored.rows),
         (before, 1, 2)
     );
-    assert_eq!(testbed.live.sql(&content("side")).await, rows);
-    assert_eq!(testbed.live.sql("SHOW TABLES FROM side").await, "ord`ers");
+    assert_eq!(bed.live.sql(&content("side")).await, rows);
+    assert_eq!(bed.live.sql("SHOW TABLES FROM side").await, "ord`ers");
     assert_eq!(run().await.unwrap().unwrap_err().code(), "restore.copy");
 }
 
 /// Simulates a failover that loses transactions: the new primary is restored from the old one, up to the kept GTIDs.
-async fn a_failover_takes_a_tail_back(testbed: &Testbed) -> (Running, Archive) {
-    let mut old = testbed.archive(testbed.following(&testbed.live));
+async fn a_failover_takes_a_tail_back(bed: &Testbed) -> (Running, Archive) {
+    let mut old = bed.archive(bed.following(&bed.live));
     let sums =
         "CHECKSUM TABLE d.log; SELECT what FROM d.log WHERE what IN ('prepared', 'tail', 'next')";
-    testbed
-        .live
+    bed.live
         .sql(&format!(
             "XA START 'x'; {}; XA END 'x'; XA PREPARE 'x'",
             write("prepared")
         ))
         .await;
-    let (kept, rows) = (testbed.live.executed().await, testbed.live.sql(sums).await);
-    testbed.live.sql(&write("tail")).await;
-    old.catch_up(&testbed.live).await;
+    let (kept, rows) = (bed.live.executed().await, bed.live.sql(sums).await);
+    bed.live.sql(&write("tail")).await;
+    old.catch_up(&bed.live).await;
     old.stop().await;
-    testbed
-        .restore(Moment::Set(kept.clone()), "base", "next")
+    bed.restore(Moment::Set(kept.clone()), "base", "next")
         .await
         .unwrap();
-    let next = Running::start(&testbed.path("next")).await;
+    let next = Running::start(&bed.path("next")).await;
     assert_eq!(
         (next.executed().await, next.sql(sums).await),
         (kept.clone(), rows)
@@ -257,23 +223,19 @@ async fn a_failover_takes_a_tail_back(testbed: &Testbed) -> (Running, Archive) {
     let order = Archive {
         epoch: 2,
         ended: vec![(1, kept)],
-        ..testbed.following(&next)
+        ..bed.following(&next)
     };
-    let mut archiver = testbed.archive(order.clone());
+    let mut archiver = bed.archive(order.clone());
     let end = archiver.catch_up(&next).await;
     archiver.stop().await;
     assert_eq!(
-        testbed
-            .restore(Moment::Latest, "base", "latest")
+        bed.restore(Moment::Latest, "base", "latest")
             .await
             .unwrap()
             .gtid,
         end
     );
-    let rows = Running::start(&testbed.path("latest"))
-        .await
-        .sql(sums)
-        .await;
+    let rows = Running::start(&bed.path("latest")).await.sql(sums).await;
     assert!(
         rows == next.sql(sums).await && rows.ends_with(" prepared next"),
         "{rows}"
@@ -281,7 +243,7 @@ async fn a_failover_takes_a_tail_back(testbed: &Testbed) -> (Running, Archive) {
     (next, order)
 }
 
-async fn gaps_and_contradictions_are_told(testbed: &Testbed, next: &Running, order: Archive) {
+async fn gaps_and_contradictions_are_told(bed: &Testbed, next: &Running, order: Archive) {
     let before = next.executed().await;
     next.sql(&format!("{}; FLUSH BINARY LOGS", write("purged")))
         .await;
@@ -295,12 +257,12 @@ async fn gaps_and_contradictions_are_told(testbed: &Testbed, next: &Running, ord
         sleep(Duration::from_millis(50)).await;
     }
     next.sql(&write("behind the gap")).await;
-    let mut archiver = testbed.archive(order.clone());
+    let mut archiver = bed.archive(order.clone());
     archiver.catch_up(next).await;
     let gap = purged.subtract(&before);
     assert_eq!(archiver.status.borrow().gap, gap);
     archiver.stop().await;
-    let refused = testbed
+    let refused = bed
         .restore(Moment::Latest, "base", "never")
         .await
         .unwrap_err()
@@ -321,7 +283,7 @@ async fn gaps_and_contradictions_are_told(testbed: &Testbed, next: &Running, ord
     ))
     .await;
     assert_eq!(
-        timeout(PATIENCE, testbed.archive(order.clone()).task)
+        timeout(PATIENCE, bed.archive(order.clone()).task)
             .await
             .unwrap()
             .unwrap()
@@ -329,7 +291,7 @@ async fn gaps_and_contradictions_are_told(testbed: &Testbed, next: &Running, ord
         "archive.diverged"
     );
     next.sql(&write("behind the break")).await;
-    let mut archiver = testbed.archive(order);
+    let mut archiver = bed.archive(order);
     archiver.catch_up(next).await;
     archiver.stop().await;
 }

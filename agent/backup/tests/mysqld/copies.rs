@@ -44,16 +44,16 @@ fn alter(round: u64) -> String {
     )
 }
 
-async fn prove(testbed: &Testbed, backup: &str) -> Result<Restored, BackupError> {
+async fn prove(bed: &Testbed, backup: &str) -> Result<Restored, BackupError> {
     let order = Prove {
-        prefix: testbed.prefix.clone(),
+        prefix: bed.prefix.clone(),
         backup: backup.into(),
         mysqld: mysqld(),
-        work_dir: testbed.path("proof"),
-        live: Some(testbed.live.server.clone()),
+        work_dir: bed.path("proof"),
+        live: Some(bed.live.server.clone()),
         is_short_of_space: |free, _| free == 0,
     };
-    let store = testbed.store.clone();
+    let store = bed.store.clone();
     tokio::spawn(async move { vt_backup::prove(&store, &order, &Progress::default()).await })
         .await
         .unwrap()
@@ -61,20 +61,17 @@ async fn prove(testbed: &Testbed, backup: &str) -> Result<Restored, BackupError>
 
 #[tokio::test]
 async fn backups_taken_during_writes_and_ddl_restore_correctly() {
-    let testbed = Testbed::new().await;
-    testbed.live.sql(TABLES).await;
-    let mut archiver = testbed.archive(testbed.following(&testbed.live));
-    let writers = [
-        testbed.live.repeat(3, transfer),
-        testbed.live.repeat(30, alter),
-    ];
-    let order = testbed.order("hot");
+    let bed = Testbed::new().await;
+    bed.live.sql(TABLES).await;
+    let mut archiver = bed.archive(bed.following(&bed.live));
+    let writers = [bed.live.repeat(3, transfer), bed.live.repeat(30, alter)];
+    let order = bed.order("hot");
     order.pace.set(50 << 20);
-    let hot = testbed.take(order).await.unwrap();
-    let local = testbed
+    let hot = bed.take(order).await.unwrap();
+    let local = bed
         .take(Take {
             local: true,
-            ..testbed.order("local")
+            ..bed.order("local")
         })
         .await
         .unwrap();
@@ -82,50 +79,48 @@ async fn backups_taken_during_writes_and_ddl_restore_correctly() {
     for writer in writers {
         writer.stop().await;
     }
-    let end = archiver.catch_up(&testbed.live).await;
+    let end = archiver.catch_up(&bed.live).await;
     for backup in ["hot", "local"] {
-        let proof = prove(&testbed, backup).await.unwrap();
+        let proof = prove(&bed, backup).await.unwrap();
         assert!(
             proof.compared && proof.gtid == end && proof.rows > 2000,
             "{proof:?}"
         );
     }
-    the_copy_alone_is_a_whole_server(&testbed).await;
-    a_second_copy_stores_what_changed(&testbed).await;
-    testbed
-        .live
+    the_copy_alone_is_a_whole_server(&bed).await;
+    a_second_copy_stores_what_changed(&bed).await;
+    bed.live
         .sql("SET sql_log_bin = 0; UPDATE d.still SET balance = 1 WHERE id = 5")
         .await;
-    let differs = prove(&testbed, "second").await.unwrap_err();
+    let differs = prove(&bed, "second").await.unwrap_err();
     assert!(
         differs.code() == "verify.content" && differs.to_string().contains("`still`"),
         "{differs}"
     );
-    a_cancelled_copy_frees_the_donor(&testbed).await;
-    a_restore_that_fails_leaves_nothing(&testbed).await;
-    a_copy_releases_no_commit_that_waits(&testbed).await;
-    what_cannot_be_copied_is_named(&testbed).await;
+    a_cancelled_copy_frees_the_donor(&bed).await;
+    a_restore_that_fails_leaves_nothing(&bed).await;
+    a_copy_releases_no_commit_that_waits(&bed).await;
+    what_cannot_be_copied_is_named(&bed).await;
     archiver.stop().await;
-    assert!(!testbed.path("work").exists() && !testbed.path("proof").exists());
+    assert!(!bed.path("work").exists() && !bed.path("proof").exists());
 }
 
-async fn the_copy_alone_is_a_whole_server(testbed: &Testbed) {
+async fn the_copy_alone_is_a_whole_server(bed: &Testbed) {
     // This folder name exceeds the length limit for Unix socket paths.
     let long = "long".repeat(30);
-    let restored = testbed.restore(Moment::Backup, "hot", &long).await.unwrap();
-    fs::rename(testbed.path(&long), testbed.path("alone")).unwrap();
-    let alone = Running::start(&testbed.path("alone")).await;
+    let restored = bed.restore(Moment::Backup, "hot", &long).await.unwrap();
+    fs::rename(bed.path(&long), bed.path("alone")).unwrap();
+    let alone = Running::start(&bed.path("alone")).await;
     assert_eq!(alone.executed().await, restored.gtid);
     let facts = "SELECT SUM(balance), COUNT(*), (SELECT COUNT(*) FROM d.zipped) - (SELECT COUNT(*) FROM d.holes) FROM d.accounts; \
         SELECT user FROM mysql.user WHERE user IN ('closing', 'vt_restore'); CREATE TABLE `no tables`.t (i INT); SELECT * FROM mysql.slow_log";
     assert_eq!(alone.sql(facts).await, "0 1000 0 closing");
     assert_ne!(
         alone.sql("SELECT @@server_uuid").await,
-        testbed.live.sql("SELECT @@server_uuid").await
+        bed.live.sql("SELECT @@server_uuid").await
     );
     assert_eq!(
-        testbed
-            .restore(Moment::Backup, "hot", "alone")
+        bed.restore(Moment::Backup, "hot", "alone")
             .await
             .unwrap_err()
             .code(),
@@ -133,20 +128,20 @@ async fn the_copy_alone_is_a_whole_server(testbed: &Testbed) {
     );
 }
 
-async fn a_second_copy_stores_what_changed(testbed: &Testbed) {
+async fn a_second_copy_stores_what_changed(bed: &Testbed) {
     let dirty = "SET GLOBAL innodb_max_dirty_pages_pct = 0; SHOW STATUS LIKE 'Innodb_buffer_pool_pages_dirty'";
     let mut copies = Vec::new();
     // Even an idle server purges and truncates undo logs for a while, at unpredictable times.
     for id in ["first", "second", "third", "fourth", "fifth", "sixth"] {
         eventually("no dirty pages", async || {
-            testbed.live.sql(dirty).await.ends_with(" 0")
+            bed.live.sql(dirty).await.ends_with(" 0")
         })
         .await
         .unwrap();
-        let copy = testbed.take(testbed.order(id)).await.unwrap();
+        let copy = bed.take(bed.order(id)).await.unwrap();
         assert_eq!(copy.gtid_low, copy.gtid_high);
         if id != "first" && copy.bytes_new < copy.bytes_data / 10 {
-            assert_eq!(testbed.take(testbed.order(id)).await.unwrap(), copy);
+            assert_eq!(bed.take(bed.order(id)).await.unwrap(), copy);
             return;
         }
         copies.push(copy);
@@ -154,11 +149,11 @@ async fn a_second_copy_stores_what_changed(testbed: &Testbed) {
     panic!("each copy stored much anew: {copies:?}");
 }
 
-async fn a_cancelled_copy_frees_the_donor(testbed: &Testbed) {
+async fn a_cancelled_copy_frees_the_donor(bed: &Testbed) {
     let (order, progress) = (
         Take {
-            work_dir: testbed.path("slow"),
-            ..testbed.order("slow")
+            work_dir: bed.path("slow"),
+            ..bed.order("slow")
         },
         Progress::default(),
     );
@@ -167,22 +162,21 @@ async fn a_cancelled_copy_frees_the_donor(testbed: &Testbed) {
         eventually("the backup has begun", async || progress.now().done > 0)
             .await
             .unwrap();
-        testbed.take(testbed.order("beside")).await
+        bed.take(bed.order("beside")).await
     };
     tokio::select! {
-        ended = vt_backup::take(&testbed.store, &order, &progress) => panic!("{ended:?}"),
+        ended = vt_backup::take(&bed.store, &order, &progress) => panic!("{ended:?}"),
         refused = meanwhile => assert_eq!(refused.unwrap_err().code(), "backup.busy"),
     }
     let copies = "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'clone'";
     eventually("the cancelled backup is gone", async || {
-        testbed.live.sql(copies).await == "0" && !testbed.path("slow").exists()
+        bed.live.sql(copies).await == "0" && !bed.path("slow").exists()
     })
     .await
     .unwrap();
     assert_eq!(
-        testbed
-            .store
-            .manifest(&testbed.prefix, "slow")
+        bed.store
+            .manifest(&bed.prefix, "slow")
             .await
             .unwrap_err()
             .code(),
@@ -190,17 +184,17 @@ async fn a_cancelled_copy_frees_the_donor(testbed: &Testbed) {
     );
 }
 
-async fn a_restore_that_fails_leaves_nothing(testbed: &Testbed) {
-    let plan = testbed
+async fn a_restore_that_fails_leaves_nothing(bed: &Testbed) {
+    let plan = bed
         .store
-        .plan(&testbed.prefix, &Moment::Backup, Some("second"))
+        .plan(&bed.prefix, &Moment::Backup, Some("second"))
         .await
         .unwrap();
     let (order, progress) = (
         Restore {
             plan,
             mysqld: mysqld(),
-            data_dir: testbed.path("never"),
+            data_dir: bed.path("never"),
             statements: Vec::new(),
         },
         Progress::default(),
@@ -209,14 +203,14 @@ async fn a_restore_that_fails_leaves_nothing(testbed: &Testbed) {
         let mut lines = fs::read_dir("/proc")
             .unwrap()
             .filter_map(|entry| fs::read_to_string(entry.ok()?.path().join("cmdline")).ok());
-        lines.any(|line| line.contains(testbed.path("never").to_str().unwrap()))
+        lines.any(|line| line.contains(bed.path("never").to_str().unwrap()))
     };
     tokio::select! {
-        ended = vt_backup::restore(&testbed.store, &order, &progress) => panic!("{ended:?}"),
+        ended = vt_backup::restore(&bed.store, &order, &progress) => panic!("{ended:?}"),
         ran = eventually("the scratch server runs", async || runs()) => ran.unwrap(),
     }
     eventually("the cancelled restore is gone", async || {
-        !runs() && !testbed.path("never.restoring").exists()
+        !runs() && !bed.path("never.restoring").exists()
     })
     .await
     .unwrap();
@@ -226,8 +220,7 @@ async fn a_restore_that_fails_leaves_nothing(testbed: &Testbed) {
         packs: Vec::new(),
         files: vec![MappedFile::new("large.ibd".into(), 1 << 62, 16384, &[])],
     };
-    testbed
-        .store
+    bed.store
         .finish_backup(&too_large.plan.base, map)
         .await
         .unwrap();
@@ -243,25 +236,25 @@ async fn a_restore_that_fails_leaves_nothing(testbed: &Testbed) {
         (bad_option, "verify.start"),
     ] {
         assert_eq!(
-            vt_backup::restore(&testbed.store, &order, &progress)
+            vt_backup::restore(&bed.store, &order, &progress)
                 .await
                 .unwrap_err()
                 .code(),
             code
         );
-        assert!(!testbed.path("never").exists() && !testbed.path("never.restoring").exists());
+        assert!(!bed.path("never").exists() && !bed.path("never.restoring").exists());
     }
 }
 
-async fn a_copy_releases_no_commit_that_waits(testbed: &Testbed) {
-    let mut admin = Session::open(&testbed.live.server).await;
+async fn a_copy_releases_no_commit_that_waits(bed: &Testbed) {
+    let mut admin = Session::open(&bed.live.server).await;
     admin.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'; \
         SET GLOBAL rpl_semi_sync_source_timeout = 1000000000, GLOBAL rpl_semi_sync_source_enabled = ON").await;
-    let mut writer = Session::open(&testbed.live.server).await;
+    let mut writer = Session::open(&bed.live.server).await;
     let write = tokio::spawn(async move { writer.sql("INSERT INTO d.part VALUES (99)").await });
     let waits = async || {
         let waiting = "SHOW STATUS LIKE 'Rpl_semi_sync_source_wait_sessions'";
-        testbed.live.sql(waiting).await.ends_with(" 1")
+        bed.live.sql(waiting).await.ends_with(" 1")
     };
     eventually("the statement waits", waits).await.unwrap();
     let meanwhile = async {
@@ -271,35 +264,27 @@ async fn a_copy_releases_no_commit_that_waits(testbed: &Testbed) {
             .sql("SET GLOBAL rpl_semi_sync_source_enabled = OFF")
             .await;
     };
-    tokio::join!(testbed.take(testbed.order("waited")), meanwhile)
+    tokio::join!(bed.take(bed.order("waited")), meanwhile)
         .0
         .unwrap();
     write.await.unwrap();
 }
 
-async fn what_cannot_be_copied_is_named(testbed: &Testbed) {
-    let mut session = Session::open(&testbed.live.server).await;
+async fn what_cannot_be_copied_is_named(bed: &Testbed) {
+    let mut session = Session::open(&bed.live.server).await;
     session
         .sql("CREATE TABLE d.old (i INT) ENGINE = MyISAM")
         .await;
-    let refused = testbed
-        .take(testbed.order("engine"))
-        .await
-        .unwrap_err()
-        .to_string();
+    let refused = bed.take(bed.order("engine")).await.unwrap_err().to_string();
     assert!(refused.contains("d.old (MyISAM)"), "{refused}");
     session
         .sql("DROP TABLE d.old; FLUSH TABLES d.still FOR EXPORT; UNLOCK TABLES")
         .await;
     let file = fs::File::options()
         .write(true)
-        .open(testbed.path("live/d/still.ibd"))
+        .open(bed.path("live/d/still.ibd"))
         .unwrap();
     file.write_all_at(b"rotten", 20 * 16384 + 5000).unwrap();
-    let refused = testbed
-        .take(testbed.order("rot"))
-        .await
-        .unwrap_err()
-        .to_string();
+    let refused = bed.take(bed.order("rot")).await.unwrap_err().to_string();
     assert!(refused.starts_with("page 20 of d/still.ibd"), "{refused}");
 }

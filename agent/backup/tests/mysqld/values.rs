@@ -24,20 +24,20 @@ const ZONED_TABLES: &str = "SET GLOBAL time_zone = '+01:00'; SET time_zone = '+0
     SET time_zone = '+05:00'; INSERT INTO d.third (id, t) SELECT id, t FROM d.local; \
     SET time_zone = '+00:00'; INSERT INTO d.utc (id, t) SELECT id, t FROM d.local; INSERT INTO d.once (id, t) SELECT id, t FROM d.local";
 
-async fn restore(testbed: &Testbed, tables: &[&str]) -> Result<Restored, BackupError> {
+async fn restore(bed: &Testbed, tables: &[&str]) -> Result<Restored, BackupError> {
     let order = Beside {
-        plan: testbed
+        plan: bed
             .store
-            .plan(&testbed.prefix, &Moment::Backup, Some("b1"))
+            .plan(&bed.prefix, &Moment::Backup, Some("b1"))
             .await?,
         mysqld: mysqld(),
-        work_dir: testbed.path("beside"),
-        into: testbed.live.server.clone(),
+        work_dir: bed.path("beside"),
+        into: bed.live.server.clone(),
         schemas: vec![("d".into(), "side".into())],
         tables: tables.iter().map(|it| (*it).to_owned()).collect(),
     };
     Box::pin(vt_backup::restore_beside(
-        &testbed.store,
+        &bed.store,
         &order,
         &Progress::default(),
     ))
@@ -46,19 +46,19 @@ async fn restore(testbed: &Testbed, tables: &[&str]) -> Result<Restored, BackupE
 
 #[tokio::test]
 async fn restored_values_arrive_unchanged() {
-    let testbed = Testbed::new().await;
-    let mut live = Session::open(&testbed.live.server).await;
+    let bed = Testbed::new().await;
+    let mut live = Session::open(&bed.live.server).await;
     let samples = Samples::of(&live.0.version);
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let (definition, rows) = (samples.definition(), samples.rows(seed, 200).join(", "));
     live.sql(&format!(
         "{SESSION}; CREATE DATABASE d; CREATE TABLE d.sample {definition}; INSERT INTO d.sample VALUES {rows}; {TABLES}; {ZONED_TABLES}"
     )).await;
-    testbed.take(testbed.order("b1")).await.unwrap();
+    bed.take(bed.order("b1")).await.unwrap();
     // The second row of d.long exceeds this packet size, but none of its values does.
     live.sql("SET GLOBAL max_allowed_packet = 4194304").await;
     let said = restore(
-        &testbed,
+        &bed,
         &[
             "sample", "odd", "long", "local", "utc", "once", "indexed", "third",
         ],
@@ -96,7 +96,7 @@ async fn restored_values_arrive_unchanged() {
         assert_eq!(expected.len(), found.len(), "{table}");
     }
     for (table, column) in [("longer", "column a "), ("opaque", "column j ")] {
-        let said = restore(&testbed, &[table]).await.unwrap_err().to_string();
+        let said = restore(&bed, &[table]).await.unwrap_err().to_string();
         assert!(
             said.contains(column) && said.contains("restore replica-set"),
             "{said}"

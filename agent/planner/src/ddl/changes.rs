@@ -178,11 +178,12 @@ impl Changes {
                     .extend(from.map(|it| (it, to.name.bytes.clone())));
             }
             Action::Convert(encoding) => self.converts_to = collation(encoding),
-            Action::SetDefaults(encoding) if self.verb == Verb::AlterTable => {
-                // In `COLLATE = x, CHARSET = y` the collation is x.
-                if encoding.collation.is_some() || self.collation.is_none() {
-                    self.collation = collation(encoding);
-                }
+            // In `COLLATE = x, CHARSET = y` the collation is x.
+            Action::SetDefaults(encoding)
+                if self.verb == Verb::AlterTable
+                    && (encoding.collation.is_some() || self.collation.is_none()) =>
+            {
+                self.collation = collation(encoding);
             }
             _ => {}
         }

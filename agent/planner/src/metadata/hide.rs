@@ -84,7 +84,7 @@ impl Rewriter<'_> {
         };
         block.conditions.iter().any(|condition| {
             let is_equal = self.tree.kind(condition.node) == NodeKind::Operator(Operator::Equal);
-            if condition.place != ConditionConditionPlace::Where || !is_equal {
+            if condition.place != ConditionPlace::Where || !is_equal {
                 return false;
             }
             let sides = self.tree.children(condition.node);

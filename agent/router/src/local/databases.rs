@@ -67,7 +67,7 @@ pub fn show_keyspaces(
         .filter(|name| {
             pattern
                 .as_deref()
-                .is_none_or(|pattern| Like::new(pattern.clone()).matches(name.as_bytes()))
+                .is_none_or(|pattern| Like::new(pattern).matches(name.as_bytes()))
         })
         .map(|name| vec![Some(name.as_bytes().to_vec())])
         .collect();

@@ -53,20 +53,20 @@ impl Testbed {
         router.spread(&[&first, &second], 4).await;
         let whole = router.connect().await;
         let spread = Conn::new(router.options("spread")).await.unwrap();
-        let mut testbed = Self {
+        let mut bed = Self {
             servers: [first, second],
             router,
             whole,
             spread,
         };
-        testbed.same(&[ROWS]).await;
+        bed.same(&[ROWS]).await;
         run(
-            &mut testbed.whole,
+            &mut bed.whole,
             "CREATE TABLE ids (id INT PRIMARY KEY, next_id BIGINT, cache BIGINT)",
         )
         .await;
-        run(&mut testbed.whole, "INSERT INTO ids VALUES (0, 100, 10)").await;
-        testbed
+        run(&mut bed.whole, "INSERT INTO ids VALUES (0, 100, 10)").await;
+        bed
     }
 
     /// Asserts that each statement returns the same rows, counts or error in both keyspaces.
@@ -123,93 +123,92 @@ fn metric(router: &TestRouter, name: &str) -> String {
 
 #[tokio::test]
 async fn a_sharded_keyspace_returns_the_same_results_as_one_server() {
-    let mut testbed = Testbed::start().await;
-    counts_and_warnings(&mut testbed).await;
-    names_and_sizes(&mut testbed).await;
-    prepared_statements(&mut testbed).await;
-    changed_unsharded_table(&mut testbed).await;
-    long_orders(&mut testbed).await;
-    sizes::limits_are_named(&mut testbed).await;
-    pages::have_the_rows_and_counts_of_one_server(&mut testbed).await;
-    lookups::follow_their_rows(&mut testbed).await;
-    routing::cached_plans_outlive_a_revision(&mut testbed).await;
-    prepared_join_with_another_replica_set(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    counts_and_warnings(&mut bed).await;
+    names_and_sizes(&mut bed).await;
+    prepared_statements(&mut bed).await;
+    changed_unsharded_table(&mut bed).await;
+    long_orders(&mut bed).await;
+    sizes::limits_are_named(&mut bed).await;
+    pages::have_the_rows_and_counts_of_one_server(&mut bed).await;
+    lookups::follow_their_rows(&mut bed).await;
+    routing::cached_plans_outlive_a_revision(&mut bed).await;
+    prepared_join_with_another_replica_set(&mut bed).await;
 }
 
 #[tokio::test]
 async fn interrupts_limits_and_failures_take_effect_on_all_shards() {
-    let mut testbed = Testbed::start().await;
-    interrupts(&mut testbed).await;
-    failed_statements_leave_nothing(&mut testbed).await;
-    lookups::outlast_half_a_commit(&mut testbed).await;
-    guards(&mut testbed).await;
-    one_replica_set_is_enough(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    interrupts(&mut bed).await;
+    failed_statements_leave_nothing(&mut bed).await;
+    lookups::outlast_half_a_commit(&mut bed).await;
+    guards(&mut bed).await;
+    one_replica_set_is_enough(&mut bed).await;
 }
 
 #[tokio::test]
 #[ignore = "make long SUITE=servers"]
 async fn values_pass_through_a_sharded_keyspace_unchanged() {
-    let mut testbed = Testbed::start().await;
-    values::ignore_the_select_limit_of_any_session(&mut testbed).await;
-    values::arrive_unchanged(&mut testbed).await;
-    values::are_refused_by_name_where_they_would_change(&mut testbed).await;
-    values::zero_dates_are_found_as_null(&mut testbed).await;
-    values::are_bound_as_at_one_server(&mut testbed).await;
-    values::become_what_their_column_makes_of_them(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    values::ignore_the_select_limit_of_any_session(&mut bed).await;
+    values::arrive_unchanged(&mut bed).await;
+    values::are_refused_by_name_where_they_would_change(&mut bed).await;
+    values::zero_dates_are_found_as_null(&mut bed).await;
+    values::are_bound_as_at_one_server(&mut bed).await;
+    values::become_what_their_column_makes_of_them(&mut bed).await;
 }
 
 #[tokio::test]
 async fn a_commit_checks_every_participant_first() {
-    let mut testbed = Testbed::start().await;
-    commits::keep_no_half_that_can_be_avoided(&mut testbed).await;
-    commits::say_what_became_of_the_others(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    commits::keep_no_half_that_can_be_avoided(&mut bed).await;
+    commits::say_what_became_of_the_others(&mut bed).await;
 }
 
 #[tokio::test]
 async fn shard_targets_routing_rules_and_sequences_work_in_any_keyspace() {
-    let mut testbed = Testbed::start().await;
-    targets::choose_shards(&mut testbed).await;
-    targets::do_without_a_database(&mut testbed).await;
-    routing_rules(&mut testbed).await;
-    sequences(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    targets::choose_shards(&mut bed).await;
+    targets::do_without_a_database(&mut bed).await;
+    routing_rules(&mut bed).await;
+    sequences(&mut bed).await;
 }
 
-async fn counts_and_warnings(testbed: &mut Testbed) {
+async fn counts_and_warnings(bed: &mut Testbed) {
     for (begin, end) in [("DO 0", "DO 0"), ("BEGIN", "COMMIT")] {
-        testbed
-            .same(&[
-                begin,
-                "UPDATE product SET amount = amount + id % 2",
-                "SELECT ROW_COUNT(), 1 + row_count() AS more",
-                "SELECT ROW_COUNT()",
-                "UPDATE product SET amount = amount + 1 WHERE id = 4",
-                "SELECT ROW_COUNT()",
-                "INSERT IGNORE INTO product (id) VALUES (1), (4)",
-                "SHOW WARNINGS",
-                "SHOW WARNINGS LIMIT 1, 5",
-                "SHOW ERRORS",
-                "SHOW COUNT(*) WARNINGS",
-                "SELECT amount / 0 FROM product WHERE id = 4",
-                "SHOW WARNINGS",
-                "SELECT amount / 0 FROM product",
-                "SHOW WARNINGS",
-                "INSERT INTO product (id) VALUES (5), (4)",
-                "SHOW ERRORS",
-                "SELECT id FROM product LIMIT 1 + 1",
-                end,
-            ])
-            .await;
+        bed.same(&[
+            begin,
+            "UPDATE product SET amount = amount + id % 2",
+            "SELECT ROW_COUNT(), 1 + row_count() AS more",
+            "SELECT ROW_COUNT()",
+            "UPDATE product SET amount = amount + 1 WHERE id = 4",
+            "SELECT ROW_COUNT()",
+            "INSERT IGNORE INTO product (id) VALUES (1), (4)",
+            "SHOW WARNINGS",
+            "SHOW WARNINGS LIMIT 1, 5",
+            "SHOW ERRORS",
+            "SHOW COUNT(*) WARNINGS",
+            "SELECT amount / 0 FROM product WHERE id = 4",
+            "SHOW WARNINGS",
+            "SELECT amount / 0 FROM product",
+            "SHOW WARNINGS",
+            "INSERT INTO product (id) VALUES (5), (4)",
+            "SHOW ERRORS",
+            "SELECT id FROM product LIMIT 1 + 1",
+            end,
+        ])
+        .await;
     }
-    run(&mut testbed.spread, "SELECT 1 FROM product").await;
-    assert_eq!(number(&mut testbed.spread, "SELECT FOUND_ROWS()").await, 5);
+    run(&mut bed.spread, "SELECT 1 FROM product").await;
+    assert_eq!(number(&mut bed.spread, "SELECT FOUND_ROWS()").await, 5);
 }
 
-async fn names_and_sizes(testbed: &mut Testbed) {
+async fn names_and_sizes(bed: &mut Testbed) {
     let point = "SELECT id, name FROM product WHERE id = 4";
     for sql in [point, point, "SELECT * FROM product WHERE id IN (1, 4)"] {
-        let text: Row = testbed.spread.query_first(sql).await.unwrap().unwrap();
-        let statement = testbed.spread.prep(sql).await.unwrap();
-        let binary: Row = testbed
+        let text: Row = bed.spread.query_first(sql).await.unwrap().unwrap();
+        let statement = bed.spread.prep(sql).await.unwrap();
+        let binary: Row = bed
             .spread
             .exec_first(&statement, ())
             .await
@@ -229,8 +228,8 @@ async fn names_and_sizes(testbed: &mut Testbed) {
         "SELECT id AS n, name FROM product p LIMIT 1",
         "SELECT a.id, b.id FROM product a LEFT JOIN product b ON b.id = a.amount",
     ] {
-        let found: Row = testbed.spread.query_first(sql).await.unwrap().unwrap();
-        let expected: Row = testbed.whole.query_first(sql).await.unwrap().unwrap();
+        let found: Row = bed.spread.query_first(sql).await.unwrap().unwrap();
+        let expected: Row = bed.whole.query_first(sql).await.unwrap().unwrap();
         let origin = |it: &Column| {
             (
                 it.org_table_ref().to_vec(),
@@ -246,57 +245,44 @@ async fn names_and_sizes(testbed: &mut Testbed) {
             );
         }
     }
-    assert_eq!(
-        run(&mut testbed.spread, "ANALYZE TABLE product")
-            .await
-            .len(),
-        1
-    );
-    let status = run(&mut testbed.spread, "SHOW TABLE STATUS LIKE 'product'").await;
+    assert_eq!(run(&mut bed.spread, "ANALYZE TABLE product").await.len(), 1);
+    let status = run(&mut bed.spread, "SHOW TABLE STATUS LIKE 'product'").await;
     assert_eq!((status.len(), &status[0][4]), (1, &"5".into()));
-    testbed
-        .fails("SHOW TABLE STATUS WHERE `Rows` > 3", 1235)
-        .await;
+    bed.fails("SHOW TABLE STATUS WHERE `Rows` > 3", 1235).await;
     let sum = "CHECKSUM TABLE product";
     assert_eq!(
-        run(&mut testbed.spread, sum).await[0][1],
-        run(&mut testbed.whole, sum).await[0][1]
+        run(&mut bed.spread, sum).await[0][1],
+        run(&mut bed.whole, sum).await[0][1]
     );
 }
 
-async fn prepared_statements(testbed: &mut Testbed) {
+async fn prepared_statements(bed: &mut Testbed) {
     let select = "SELECT name FROM product WHERE id = ?";
     // Cached plans expire every few seconds, which may happen during one of the rounds.
     let mut rounds_without_planning = 0;
     for _ in 0..5 {
-        let before = testbed.plans_made();
+        let before = bed.plans_made();
         for (id, name) in [(1, "a"), (4, "d"), (3, "c"), (6, "f")] {
-            let found: Vec<String> = testbed.spread.exec(select, (id,)).await.unwrap();
+            let found: Vec<String> = bed.spread.exec(select, (id,)).await.unwrap();
             assert_eq!(found, [name]);
         }
-        rounds_without_planning += usize::from(before == testbed.plans_made());
+        rounds_without_planning += usize::from(before == bed.plans_made());
     }
     assert!(rounds_without_planning > 0);
     let about =
         "SELECT 7, NULL, table_schema FROM information_schema.tables WHERE table_schema = ?";
-    let found: Vec<(u8, Option<u8>, String)> =
-        testbed.spread.exec(about, ("spread",)).await.unwrap();
+    let found: Vec<(u8, Option<u8>, String)> = bed.spread.exec(about, ("spread",)).await.unwrap();
     assert_eq!(found, [(7, None, "spread".to_owned())]);
-    testbed
-        .spread
+    bed.spread
         .exec_drop("ALTER TABLE product ADD note INT", ())
         .await
         .unwrap();
     assert_eq!(
-        run(&mut testbed.spread, "SELECT note FROM product")
-            .await
-            .len(),
+        run(&mut bed.spread, "SELECT note FROM product").await.len(),
         5
     );
-    run(&mut testbed.spread, "ALTER TABLE product DROP note").await;
-    let mut shard = Conn::new(testbed.router.options("spread:-40"))
-        .await
-        .unwrap();
+    run(&mut bed.spread, "ALTER TABLE product DROP note").await;
+    let mut shard = Conn::new(bed.router.options("spread:-40")).await.unwrap();
     assert_eq!(
         code(shard.prep("INSERT INTO product (id) VALUES (?)").await),
         1235
@@ -304,44 +290,44 @@ async fn prepared_statements(testbed: &mut Testbed) {
 }
 
 /// Joins an unsharded table before and after an ALTER. Its rows go to the second server with the router's column list.
-async fn changed_unsharded_table(testbed: &mut Testbed) {
+async fn changed_unsharded_table(bed: &mut Testbed) {
     let join = "SELECT * FROM product p JOIN shop.rate r WHERE p.id IN (4, 6) ORDER BY p.id";
     for change in [
         "CREATE TABLE rate AS SELECT 1 AS a",
         "ALTER TABLE rate ADD b INT DEFAULT 2",
     ] {
-        run(&mut testbed.whole, change).await;
-        testbed.same(&[join]).await;
+        run(&mut bed.whole, change).await;
+        bed.same(&[join]).await;
     }
 }
 
 /// The statement is prepared on the first shard, whose server lacks the other keyspace's table.
-async fn prepared_join_with_another_replica_set(testbed: &mut Testbed) {
+async fn prepared_join_with_another_replica_set(bed: &mut Testbed) {
     let create = "CREATE DATABASE tax; CREATE TABLE tax.rate AS SELECT 7 AS percent";
-    testbed.servers[1]
+    bed.servers[1]
         .admin()
         .await
         .query_drop(create)
         .await
         .unwrap();
-    let mut snapshot = (*testbed.router.topology.load()).clone();
+    let mut snapshot = (*bed.router.topology.load()).clone();
     let mut tax = (*snapshot.keyspaces[0]).clone();
     tax.name = "tax".parse().unwrap();
     tax.shards[0].schema = "tax".to_owned();
     tax.shards[0].replica_set = "rs1".parse().unwrap();
     snapshot.keyspaces.push(Arc::new(tax));
-    assert!(testbed.router.topology.publish(snapshot));
+    assert!(bed.router.topology.publish(snapshot));
     run(
-        &mut testbed.spread,
+        &mut bed.spread,
         "INSERT IGNORE INTO product (id) VALUES (1)",
     )
     .await;
     let join = "SELECT p.id, r.percent FROM product p JOIN tax.rate r WHERE p.id = ?";
-    let rows: Vec<(u64, u64)> = testbed.spread.exec(join, (1,)).await.unwrap();
+    let rows: Vec<(u64, u64)> = bed.spread.exec(join, (1,)).await.unwrap();
     assert_eq!(rows, [(1, 7)]);
 }
 
-async fn long_orders(testbed: &mut Testbed) {
+async fn long_orders(bed: &mut Testbed) {
     let names = ["'a|'", "'Ä'", "NULL", "'b '", "''", "'B'"];
     let rows: Vec<_> = (10..21_000)
         .map(|id| format!("({id},{},{})", names[id % 6], id % 97))
@@ -349,9 +335,9 @@ async fn long_orders(testbed: &mut Testbed) {
     let insert = format!("INSERT INTO product VALUES {}", rows.join(","));
     // With its sort key, a binary row of six columns has one more byte of NULL bits.
     let select = "SELECT id, name, amount, 1, NULL, 2 FROM product ORDER BY name DESC, amount, id";
-    testbed.same(&[&insert, "BEGIN", select, "COMMIT"]).await;
-    let found: Vec<Row> = testbed.spread.exec(select, ()).await.unwrap();
-    let expected: Vec<Row> = testbed.whole.exec(select, ()).await.unwrap();
+    bed.same(&[&insert, "BEGIN", select, "COMMIT"]).await;
+    let found: Vec<Row> = bed.spread.exec(select, ()).await.unwrap();
+    let expected: Vec<Row> = bed.whole.exec(select, ()).await.unwrap();
     assert!(
         found
             .into_iter()
@@ -359,11 +345,10 @@ async fn long_orders(testbed: &mut Testbed) {
             .eq(expected.into_iter().map(Row::unwrap))
     );
     let ranks = "RANK() OVER (ORDER BY id) AS r FROM product ORDER BY r DESC LIMIT 1";
-    testbed.same(&[&format!("SELECT {ranks}")]).await;
+    bed.same(&[&format!("SELECT {ranks}")]).await;
     let kinds = format!(
         "{:?}",
-        testbed
-            .spread
+        bed.spread
             .query::<Row, _>("SHOW VITRAIL QUERIES")
             .await
             .unwrap()
@@ -376,18 +361,17 @@ async fn long_orders(testbed: &mut Testbed) {
 
 #[tokio::test]
 async fn rows_sent_between_servers_have_a_byte_limit() {
-    let mut testbed = Testbed::start_with(|it| it.shipped_bytes_max = 1 << 20).await;
+    let mut bed = Testbed::start_with(|it| it.shipped_bytes_max = 1 << 20).await;
     let rows: Vec<_> = (10..40_000)
         .map(|id| format!("({id},'name {id}',1)"))
         .collect();
     let ranks = "name, RANK() OVER (ORDER BY id) AS r FROM product ORDER BY r DESC LIMIT 1";
-    testbed
-        .same(&[
-            &format!("INSERT INTO product VALUES {}", rows.join(",")),
-            "BEGIN",
-        ])
-        .await;
-    let refused = testbed
+    bed.same(&[
+        &format!("INSERT INTO product VALUES {}", rows.join(",")),
+        "BEGIN",
+    ])
+    .await;
+    let refused = bed
         .spread
         .query_drop(format!("SELECT amount, {ranks}"))
         .await;
@@ -396,37 +380,31 @@ async fn rows_sent_between_servers_have_a_byte_limit() {
     let join = "SELECT p.name, q.amount FROM product p JOIN product q ON q.id = p.id \
                 WHERE EXISTS (SELECT 1 FROM product r WHERE r.id = p.id) ORDER BY p.id DESC LIMIT 3";
     let lifted = format!("SELECT /*vt+ IGNORE_MAX_MEMORY_ROWS */ {ranks}");
-    testbed.same(&[join, &lifted, "COMMIT"]).await;
+    bed.same(&[join, &lifted, "COMMIT"]).await;
 }
 
-async fn interrupts(testbed: &mut Testbed) {
-    testbed
-        .same(&["BEGIN", "UPDATE product SET amount = amount + 1"])
+async fn interrupts(bed: &mut Testbed) {
+    bed.same(&["BEGIN", "UPDATE product SET amount = amount + 1"])
         .await;
-    let kill = format!("KILL QUERY {}", testbed.spread.id());
-    let (ended, ()) = tokio::join!(
-        testbed.spread.query_drop(format!("SELECT {SLEEPS}")),
-        async {
-            for server in &testbed.servers {
-                server.wait_for_running("SLEEP(600)", 1).await;
-            }
-            run(&mut testbed.whole, &kill).await;
+    let kill = format!("KILL QUERY {}", bed.spread.id());
+    let (ended, ()) = tokio::join!(bed.spread.query_drop(format!("SELECT {SLEEPS}")), async {
+        for server in &bed.servers {
+            server.wait_for_running("SLEEP(600)", 1).await;
         }
-    );
+        run(&mut bed.whole, &kill).await;
+    });
     assert_eq!(code(ended), 1317);
-    testbed
-        .fails(
-            &format!("SELECT /*vt+ QUERY_TIMEOUT_MS=100 */ {SLEEPS}"),
-            3024,
-        )
-        .await;
-    testbed
-        .fails(
-            "SELECT IF(id < 4, SLEEP(600), EXP(1000 * id)) FROM product",
-            1690,
-        )
-        .await;
-    for session in [&mut testbed.spread, &mut testbed.whole] {
+    bed.fails(
+        &format!("SELECT /*vt+ QUERY_TIMEOUT_MS=100 */ {SLEEPS}"),
+        3024,
+    )
+    .await;
+    bed.fails(
+        "SELECT IF(id < 4, SLEEP(600), EXP(1000 * id)) FROM product",
+        1690,
+    )
+    .await;
+    for session in [&mut bed.spread, &mut bed.whole] {
         run(session, "SET query_timeout = 100").await;
         assert_eq!(
             code(session.exec_drop(format!("SELECT {SLEEPS}"), ()).await),
@@ -434,171 +412,157 @@ async fn interrupts(testbed: &mut Testbed) {
         );
         run(session, "SET query_timeout = DEFAULT").await;
     }
-    for server in &testbed.servers {
+    for server in &bed.servers {
         server.wait_for_running("SLEEP(600)", 0).await;
     }
-    testbed
-        .same(&["COMMIT", "SELECT SUM(amount) FROM product"])
+    bed.same(&["COMMIT", "SELECT SUM(amount) FROM product"])
         .await;
 }
 
-async fn failed_statements_leave_nothing(testbed: &mut Testbed) {
+async fn failed_statements_leave_nothing(bed: &mut Testbed) {
     let sum = "SELECT COUNT(*), SUM(amount) FROM product";
     for begin in ["DO 0", "BEGIN", "SET autocommit = 0"] {
-        testbed
-            .same(&[begin, "INSERT INTO product (id) VALUES (5), (4)"])
+        bed.same(&[begin, "INSERT INTO product (id) VALUES (5), (4)"])
             .await;
-        let mut other = Conn::new(testbed.router.options("spread")).await.unwrap();
+        let mut other = Conn::new(bed.router.options("spread")).await.unwrap();
         run(&mut other, "BEGIN").await;
         run(&mut other, "DELETE FROM product WHERE id = 6").await;
-        testbed
-            .fails(
-                "UPDATE /*vt+ QUERY_TIMEOUT_MS=300 */ product SET amount = 0",
-                3024,
-            )
-            .await;
-        run(&mut other, "ROLLBACK").await;
-        testbed.same(&["COMMIT", sum, "COMMIT"]).await;
-    }
-    testbed
-        .same(&[
-            "UPDATE product SET amount = 9",
-            "SET autocommit = 1",
-            "ROLLBACK",
-            sum,
-        ])
+        bed.fails(
+            "UPDATE /*vt+ QUERY_TIMEOUT_MS=300 */ product SET amount = 0",
+            3024,
+        )
         .await;
+        run(&mut other, "ROLLBACK").await;
+        bed.same(&["COMMIT", sum, "COMMIT"]).await;
+    }
+    bed.same(&[
+        "UPDATE product SET amount = 9",
+        "SET autocommit = 1",
+        "ROLLBACK",
+        sum,
+    ])
+    .await;
 }
 
-async fn guards(testbed: &mut Testbed) {
+async fn guards(bed: &mut Testbed) {
     // These servers have no agents, so they cannot commit atomically.
-    run(&mut testbed.spread, "SET transaction_mode = 'twopc'").await;
-    testbed.fails("DELETE FROM product", 1235).await;
-    testbed.fails("SET transaction_mode = 'both'", 1231).await;
-    run(&mut testbed.spread, "SET transaction_mode = 'single'").await;
+    run(&mut bed.spread, "SET transaction_mode = 'twopc'").await;
+    bed.fails("DELETE FROM product", 1235).await;
+    bed.fails("SET transaction_mode = 'both'", 1231).await;
+    run(&mut bed.spread, "SET transaction_mode = 'single'").await;
     assert_eq!(
-        run(&mut testbed.spread, "SELECT @@transaction_mode").await,
+        run(&mut bed.spread, "SELECT @@transaction_mode").await,
         [["SINGLE".into()]]
     );
-    testbed.fails("DELETE FROM product", 1235).await;
-    testbed
-        .same(&[
-            "BEGIN",
-            "UPDATE product SET amount = 1 WHERE id IN (4, 6)",
-            "SELECT COUNT(*) FROM product",
-        ])
+    bed.fails("DELETE FROM product", 1235).await;
+    bed.same(&[
+        "BEGIN",
+        "UPDATE product SET amount = 1 WHERE id IN (4, 6)",
+        "SELECT COUNT(*) FROM product",
+    ])
+    .await;
+    bed.fails("DELETE FROM product WHERE id = 1", 1235).await;
+    bed.same(&["BEGIN", "DELETE FROM product WHERE id = 1", "COMMIT"])
         .await;
-    testbed
-        .fails("DELETE FROM product WHERE id = 1", 1235)
+    run(&mut bed.spread, "SET vitrail_no_scatter = 1").await;
+    bed.fails("SELECT SUM(amount) FROM product", 1235).await;
+    bed.fails("SELECT /*vt+ QUERY_TIMEOUT_MS=soon */ 1", 1231)
         .await;
-    testbed
-        .same(&["BEGIN", "DELETE FROM product WHERE id = 1", "COMMIT"])
-        .await;
-    run(&mut testbed.spread, "SET vitrail_no_scatter = 1").await;
-    testbed.fails("SELECT SUM(amount) FROM product", 1235).await;
-    testbed
-        .fails("SELECT /*vt+ QUERY_TIMEOUT_MS=soon */ 1", 1231)
-        .await;
-    testbed
-        .same(&[
-            "SELECT /*vt+ ALLOW_SCATTER */ SUM(amount) FROM product",
-            "SELECT name FROM product WHERE id = 4",
-        ])
-        .await;
+    bed.same(&[
+        "SELECT /*vt+ ALLOW_SCATTER */ SUM(amount) FROM product",
+        "SELECT name FROM product WHERE id = 4",
+    ])
+    .await;
 }
 
-async fn one_replica_set_is_enough(testbed: &mut Testbed) {
-    let mut snapshot = (*testbed.router.topology.load()).clone();
+async fn one_replica_set_is_enough(bed: &mut Testbed) {
+    let mut snapshot = (*bed.router.topology.load()).clone();
     snapshot.version.revision.0 += 1;
     Arc::make_mut(&mut snapshot.replica_sets[0]).primary = None;
-    assert!(testbed.router.topology.publish(snapshot));
+    assert!(bed.router.topology.publish(snapshot));
     for sql in [
         "BEGIN",
         "UPDATE product SET amount = 5 WHERE id = 4",
         "COMMIT",
     ] {
-        run(&mut testbed.spread, sql).await;
+        run(&mut bed.spread, sql).await;
     }
     assert_eq!(
         number(
-            &mut testbed.spread,
+            &mut bed.spread,
             "SELECT MAX(amount) FROM product WHERE id IN (4, 6, 11)"
         )
         .await,
         5
     );
     let partial = "SELECT /*vt+ ALLOW_SCATTER SCATTER_ERRORS_AS_WARNINGS */ COUNT(*) FROM product";
-    assert_eq!(number(&mut testbed.spread, partial).await, 2);
-    let warnings = run(&mut testbed.spread, "SHOW WARNINGS").await;
+    assert_eq!(number(&mut bed.spread, partial).await, 2);
+    let warnings = run(&mut bed.spread, "SHOW WARNINGS").await;
     assert!(format!("{:?}", String::from_value(warnings[0][2].clone())).contains("rs0"));
 }
 
-async fn routing_rules(testbed: &mut Testbed) {
+async fn routing_rules(bed: &mut Testbed) {
     let (one, sum) = (
         "SELECT amount FROM product WHERE id = ?",
         "SELECT SUM(product.amount) FROM product",
     );
-    let before = testbed.whole.prep(one).await.unwrap();
-    testbed.rules(r#"{"from_table": "shop.product", "to_tables": ["spread.product"]}, {"from_table": "shop.ids", "to_tables": []}"#);
+    let before = bed.whole.prep(one).await.unwrap();
+    bed.rules(r#"{"from_table": "shop.product", "to_tables": ["spread.product"]}, {"from_table": "shop.ids", "to_tables": []}"#);
     for sql in [
         "BEGIN",
         "UPDATE product SET amount = 10",
         "INSERT INTO shop.product VALUES (7, 'g', 10)",
         "COMMIT",
     ] {
-        run(&mut testbed.whole, sql).await;
+        run(&mut bed.whole, sql).await;
     }
-    let during = testbed.whole.prep(format!("{one} LIMIT 1")).await.unwrap();
-    let mut nowhere = Conn::new(testbed.router.options("")).await.unwrap();
-    for session in [&mut testbed.whole, &mut testbed.spread, &mut nowhere] {
+    let during = bed.whole.prep(format!("{one} LIMIT 1")).await.unwrap();
+    let mut nowhere = Conn::new(bed.router.options("")).await.unwrap();
+    for session in [&mut bed.whole, &mut bed.spread, &mut nowhere] {
         assert_eq!(number(session, sum).await, 60);
     }
-    assert!(testbed.whole.query_drop("SELECT * FROM ids").await.is_err());
+    assert!(bed.whole.query_drop("SELECT * FROM ids").await.is_err());
     for sql in [
         "DO 1; DELETE FROM product",
         "TRUNCATE product",
         "PREPARE s FROM 'DELETE FROM product'",
     ] {
-        assert_eq!(code(testbed.whole.query_drop(sql).await), 1235, "{sql}");
+        assert_eq!(code(bed.whole.query_drop(sql).await), 1235, "{sql}");
     }
     for expected in [10, 4] {
         for statement in [&before, &during] {
-            let found: Vec<u8> = testbed.whole.exec(statement, (4,)).await.unwrap();
+            let found: Vec<u8> = bed.whole.exec(statement, (4,)).await.unwrap();
             assert_eq!(found, [expected]);
         }
-        testbed.rules("");
+        bed.rules("");
     }
 }
 
-async fn sequences(testbed: &mut Testbed) {
+async fn sequences(bed: &mut Testbed) {
     assert_eq!(
-        number(&mut testbed.whole, "SELECT NEXT 5 VALUES FROM ids").await,
+        number(&mut bed.whole, "SELECT NEXT 5 VALUES FROM ids").await,
         100
     );
     assert_eq!(
-        number(&mut testbed.spread, "select next value from shop.ids").await,
+        number(&mut bed.spread, "select next value from shop.ids").await,
         105
     );
-    let next: Vec<u64> = testbed
+    let next: Vec<u64> = bed
         .whole
         .exec("SELECT NEXT VALUE FROM ids", ())
         .await
         .unwrap();
     assert_eq!(next, [106]);
-    run(&mut testbed.whole, "CREATE TABLE link AS SELECT 7 AS next").await;
+    run(&mut bed.whole, "CREATE TABLE link AS SELECT 7 AS next").await;
     assert_eq!(
-        number(&mut testbed.whole, "SELECT next value FROM link").await,
+        number(&mut bed.whole, "SELECT next value FROM link").await,
         7
     );
-    run(&mut testbed.spread, "BEGIN").await;
+    run(&mut bed.spread, "BEGIN").await;
     for expected in 107..115 {
-        run(
-            &mut testbed.spread,
-            "INSERT INTO product (name) VALUES ('x')",
-        )
-        .await;
+        run(&mut bed.spread, "INSERT INTO product (name) VALUES ('x')").await;
         assert_eq!(
-            number(&mut testbed.spread, "SELECT LAST_INSERT_ID()").await,
+            number(&mut bed.spread, "SELECT LAST_INSERT_ID()").await,
             expected
         );
     }

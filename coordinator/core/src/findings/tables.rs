@@ -26,7 +26,7 @@ pub fn table_findings(state: &State, problems: &TableProblems) -> Vec<Finding> {
             has_doubled_ids,
         } in problems
         {
-            let (id, sentence, next_step) = if has_doubled_ids {
+            let (id, sentence, next_step) = if *has_doubled_ids {
                 (
                     FindingId::IdsDoubled,
                     format!("{keyspace}.{table} has duplicate ids: {message}"),

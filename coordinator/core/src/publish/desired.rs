@@ -158,7 +158,7 @@ fn replica(state: &State, record: &ReplicaSet, alias: &TabletAlias) -> Goal {
 fn candidacy(record: &ReplicaSet, alias: &TabletAlias) -> Candidacy {
     match &record.phase {
         Phase::Switching { candidate, holds } if candidate == alias => {
-            if holds {
+            if *holds {
                 Candidacy::Awaited
             } else {
                 Candidacy::Prepares

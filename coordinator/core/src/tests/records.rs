@@ -226,7 +226,7 @@ fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds
             Goal::Replica { candidacy, .. } => candidacy,
             other => panic!("{case}: {other:?}"),
         };
-        let expected = if held {
+        let expected = if *held {
             Candidacy::Awaited
         } else {
             Candidacy::Prepares
@@ -236,7 +236,7 @@ fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds
             (expected, Candidacy::None),
             "{case}"
         );
-        let shown = if held {
+        let shown = if *held {
             (ServingState::Moving, None)
         } else {
             (ServingState::Slowed, Some(alias(1)))
@@ -246,7 +246,10 @@ fn a_switchover_slows_writes_until_the_candidate_has_nearly_caught_up_then_holds
         let said = stage.kinds().contains(&"switchover.hold".to_owned());
         assert_eq!(said, *held, "{case}");
     }
-    // Writes are held as soon as the candidate reports that it is prepared.
+}
+
+#[test]
+fn a_switchover_holds_writes_as_soon_as_the_candidate_is_prepared_and_has_caught_up() {
     let mut stage = Stage::stable(1);
     stage.report(1).prepared = None;
     stage.reports(1);

@@ -4,10 +4,9 @@ use std::{future::poll_fn, os::unix::fs::PermissionsExt, task::Poll};
 
 use super::*;
 
-async fn first_pack(testbed: &Testbed, manifest: &Manifest) -> String {
-    testbed
-        .prefix
-        .pack_name(&testbed.store.map(manifest).await.unwrap().packs[0].id)
+async fn first_pack(bed: &Testbed, manifest: &Manifest) -> String {
+    bed.prefix
+        .pack_name(&bed.store.map(manifest).await.unwrap().packs[0].id)
         .unwrap()
 }
 
@@ -65,56 +64,46 @@ fn an_invalid_store_url_is_refused_without_being_quoted() {
 
 #[tokio::test]
 async fn a_store_opens_only_if_it_exists_and_belongs_to_this_cluster() {
-    let testbed = Testbed::with(|config| config.key_file = None).await;
+    let bed = Testbed::with(|config| config.key_file = None).await;
+    assert_eq!(code(Store::create(&bed.config, "demo-0011.17").await), "ok");
     assert_eq!(
-        code(Store::create(&testbed.config, "demo-0011.17").await),
-        "ok"
-    );
-    assert_eq!(
-        code(Store::create(&testbed.config, "demo-0022").await),
+        code(Store::create(&bed.config, "demo-0022").await),
         "store.foreign"
     );
     let with_key = StoreConfig {
-        key_file: Some(testbed.folder.path().join("key")),
-        ..testbed.config.clone()
+        key_file: Some(bed.folder.path().join("key")),
+        ..bed.config.clone()
     };
     assert_eq!(code(Store::create(&with_key, CLUSTER).await), "store.key");
     assert_eq!(
         code(
-            testbed
-                .store
-                .delete_backup(&testbed.prefix, "../../../../store.json")
+            bed.store
+                .delete_backup(&bed.prefix, "../../../../store.json")
                 .await
         ),
         "store.config"
     );
-    fs::write(testbed.path("store.json"), r#"{"format": 2}"#).unwrap();
+    fs::write(bed.path("store.json"), r#"{"format": 2}"#).unwrap();
     assert!(
-        Store::open(&testbed.config, None)
+        Store::open(&bed.config, None)
             .await
             .unwrap_err()
             .to_string()
             .contains("format 2")
     );
-    fs::remove_file(testbed.path("store.json")).unwrap();
-    assert_eq!(
-        code(Store::open(&testbed.config, None).await),
-        "store.absent"
-    );
-    assert_eq!(
-        code(testbed.store.backups(&testbed.prefix).await),
-        "store.absent"
-    );
+    fs::remove_file(bed.path("store.json")).unwrap();
+    assert_eq!(code(Store::open(&bed.config, None).await), "store.absent");
+    assert_eq!(code(bed.store.backups(&bed.prefix).await), "store.absent");
 }
 
 #[tokio::test]
 async fn store_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     let (backup, old) = (
-        testbed.back_up(1, "", &pages(1..3)).await,
-        testbed.store.key_id().unwrap(),
+        bed.back_up(1, "", &pages(1..3)).await,
+        bed.store.key_id().unwrap(),
     );
-    let path = testbed.folder.path().join("next");
+    let path = bed.folder.path().join("next");
     let key = Key::create(&path).unwrap();
     assert_eq!(code(Key::create(&path)), "store.key");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
@@ -126,7 +115,7 @@ async fn store_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
     );
     let next = StoreConfig {
         key_file: Some(path),
-        ..testbed.config.clone()
+        ..bed.config.clone()
     };
     for config in [
         &next,
@@ -143,50 +132,48 @@ async fn store_keys_can_be_rotated_but_a_lost_key_is_never_replaced() {
                 .contains(old)
         );
     }
-    testbed.store.add_key(&key).await.unwrap();
-    assert_eq!(code(testbed.store.remove_key(old).await), "store.key");
+    bed.store.add_key(&key).await.unwrap();
+    assert_eq!(code(bed.store.remove_key(old).await), "store.key");
     let store = Store::open(&next, None).await.unwrap();
     store.remove_key(old).await.unwrap();
-    assert_eq!(store.backups(&testbed.prefix).await.unwrap(), [backup]);
-    assert_eq!(code(Store::open(&testbed.config, None).await), "store.key");
-    assert_eq!(code(testbed.store.remove_key(&key.id()).await), "store.key");
-    fs::remove_dir_all(testbed.path("keys")).unwrap();
+    assert_eq!(store.backups(&bed.prefix).await.unwrap(), [backup]);
+    assert_eq!(code(Store::open(&bed.config, None).await), "store.key");
+    assert_eq!(code(bed.store.remove_key(&key.id()).await), "store.key");
+    fs::remove_dir_all(bed.path("keys")).unwrap();
     assert_eq!(code(Store::create(&next, CLUSTER).await), "store.key");
 }
 
 #[tokio::test]
 async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     let later = now_ms() / 1000 + 3600;
     // Simulate a backup that was interrupted before its manifest was written.
-    testbed.pack(&pages(1..=40)).await;
-    let first = testbed.back_up(later, "", &pages(0..=100)).await;
+    bed.pack(&pages(1..=40)).await;
+    let first = bed.back_up(later, "", &pages(0..=100)).await;
     let changed = [pages((0..=45).chain([500])), b"short".to_vec()].concat();
-    let second = testbed.back_up(later + 1, "", &changed).await;
+    let second = bed.back_up(later + 1, "", &changed).await;
     // Only five of one pack's sixty pages are still in use, so they are packed again.
-    let third = testbed.back_up(later + 2, "", &changed).await;
+    let third = bed.back_up(later + 2, "", &changed).await;
     assert_eq!(
         [&first, &second, &third].map(|backup| backup.bytes_new as usize / PAGE),
         [60, 1, 5]
     );
-    let foreign = testbed.path(&testbed.prefix.name("packs/README").unwrap());
+    let foreign = bed.path(&bed.prefix.name("packs/README").unwrap());
     fs::write(&foreign, "not ours").unwrap();
-    testbed
-        .store
-        .delete_backup(&testbed.prefix, &first.id)
+    bed.store
+        .delete_backup(&bed.prefix, &first.id)
         .await
         .unwrap();
-    assert_eq!(testbed.collect(0, 0).await.unwrap(), Collected::default());
-    testbed
-        .store
-        .delete_backup(&testbed.prefix, &second.id)
+    assert_eq!(bed.collect(0, 0).await.unwrap(), Collected::default());
+    bed.store
+        .delete_backup(&bed.prefix, &second.id)
         .await
         .unwrap();
     for (now_ms, marked, deleted) in [(100, 1, 0), (109, 1, 0), (110, 0, 1), (200, 0, 0)] {
-        let dry = testbed
+        let dry = bed
             .store
             .collect(
-                &testbed.prefix,
+                &bed.prefix,
                 &Collect {
                     now_ms,
                     grace_ms: 10,
@@ -197,71 +184,64 @@ async fn only_new_pages_are_stored_and_only_unreachable_ones_deleted() {
             .await
             .unwrap();
         assert_eq!((dry.marked, dry.deleted), (marked, deleted));
-        assert_eq!(testbed.collect(now_ms, 0).await.unwrap(), dry);
+        assert_eq!(bed.collect(now_ms, 0).await.unwrap(), dry);
     }
-    assert!(testbed.read(&third).await.unwrap() == changed && foreign.exists());
-    testbed.damage(&third.map_name().unwrap(), Vec::clear);
-    assert_eq!(testbed.collect(300, 0).await.unwrap(), Collected::default());
+    assert!(bed.read(&third).await.unwrap() == changed && foreign.exists());
+    bed.damage(&third.map_name().unwrap(), Vec::clear);
+    assert_eq!(bed.collect(300, 0).await.unwrap(), Collected::default());
 }
 
 #[tokio::test]
 async fn a_lost_map_or_manifest_is_reported_and_does_not_stop_the_collection() {
     for fault in ["missing", "flipped", "manifest"] {
-        let testbed = Testbed::new().await;
+        let bed = Testbed::new().await;
         let base = now_ms() / 1000;
         let mut backups = Vec::new();
         for (second, number) in [(1, 25), (2, 45), (3, 55), (4, 58)] {
             let gtid = format!("A:1-{number}");
-            backups.push(
-                testbed
-                    .back_up(base + second, &gtid, &pages([number]))
-                    .await,
-            );
+            backups.push(bed.back_up(base + second, &gtid, &pages([number])).await);
         }
-        let segments = testbed.archive(1, "", "A", 1..=60).await;
+        let segments = bed.archive(1, "", "A", 1..=60).await;
         let lost = &backups[1];
         let name = match fault {
-            "manifest" => testbed.prefix.manifest_name(&lost.id).unwrap(),
+            "manifest" => bed.prefix.manifest_name(&lost.id).unwrap(),
             _ => lost.map_name().unwrap(),
         };
-        let saved = fs::read(testbed.path(&name)).unwrap();
+        let saved = fs::read(bed.path(&name)).unwrap();
         match fault {
-            "missing" => fs::remove_file(testbed.path(&name)).unwrap(),
-            _ => testbed.damage(&name, |bytes| bytes[30] ^= 1),
+            "missing" => fs::remove_file(bed.path(&name)).unwrap(),
+            _ => bed.damage(&name, |bytes| bytes[30] ^= 1),
         }
-        testbed.collect(0, base + 2).await.unwrap();
-        testbed.collect(10, base + 2).await.unwrap();
+        bed.collect(0, base + 2).await.unwrap();
+        bed.collect(10, base + 2).await.unwrap();
         // The first backup now covers the start of the recovery window, so the log is kept from A:21 on.
-        let kept: Vec<bool> = segments
-            .iter()
-            .map(|it| testbed.path(it).exists())
-            .collect();
+        let kept: Vec<bool> = segments.iter().map(|it| bed.path(it).exists()).collect();
         assert_eq!(kept, [false, false, true, true, true, true], "{fault}");
-        let checked = testbed.check(false).await;
+        let checked = bed.check(false).await;
         assert_eq!(checked.broken_backups, [lost.id.as_str()], "{fault}");
-        fs::write(testbed.path(&name), saved).unwrap();
-        assert!(testbed.read(lost).await.unwrap() == pages([45]), "{fault}");
+        fs::write(bed.path(&name), saved).unwrap();
+        assert!(bed.read(lost).await.unwrap() == pages([45]), "{fault}");
     }
 }
 
 #[tokio::test]
 async fn the_log_of_the_oldest_backup_stays_while_its_map_or_manifest_is_lost() {
     for fault in ["map", "manifest"] {
-        let testbed = Testbed::new().await;
+        let bed = Testbed::new().await;
         let base = now_ms() / 1000;
-        let oldest = testbed.back_up(base, "A:1-25", &pages([1])).await;
-        testbed.back_up(base + 2, "A:1-45", &pages([2])).await;
-        testbed.back_up(base + 3, "A:1-55", &pages([3])).await;
-        testbed.archive(1, "", "A", 1..=60).await;
+        let oldest = bed.back_up(base, "A:1-25", &pages([1])).await;
+        bed.back_up(base + 2, "A:1-45", &pages([2])).await;
+        bed.back_up(base + 3, "A:1-55", &pages([3])).await;
+        bed.archive(1, "", "A", 1..=60).await;
         let name = match fault {
             "map" => oldest.map_name().unwrap(),
-            _ => testbed.prefix.manifest_name(&oldest.id).unwrap(),
+            _ => bed.prefix.manifest_name(&oldest.id).unwrap(),
         };
-        testbed.damage(&name, |bytes| bytes[30] ^= 1);
-        testbed.collect(0, base + 1).await.unwrap();
-        testbed.collect(10, base + 1).await.unwrap();
-        testbed.damage(&name, |bytes| bytes[30] ^= 1);
-        let plan = testbed.plan(Moment::Before(set("A:40"))).await.unwrap();
+        bed.damage(&name, |bytes| bytes[30] ^= 1);
+        bed.collect(0, base + 1).await.unwrap();
+        bed.collect(10, base + 1).await.unwrap();
+        bed.damage(&name, |bytes| bytes[30] ^= 1);
+        let plan = bed.plan(Moment::Before(set("A:40"))).await.unwrap();
         assert_eq!(plan.base.id, oldest.id, "{fault}");
     }
 }
@@ -273,21 +253,17 @@ fn a_backup_that_expires_during_a_check_is_not_reported_as_broken() {
     runtime.unwrap().block_on(async {
         // Each round pauses the check one read later, until the check finishes before the pause.
         for reads in 0.. {
-            let testbed = Testbed::new().await;
+            let bed = Testbed::new().await;
             for second in 1..=3 {
-                testbed.back_up(second, "", &pages(1..9)).await;
+                bed.back_up(second, "", &pages(1..9)).await;
             }
             let progress = Progress::default();
-            let mut check = Box::pin(testbed.store.check(&testbed.prefix, true, &progress));
+            let mut check = Box::pin(bed.store.check(&bed.prefix, true, &progress));
             if !pause_after(reads, &mut check).await {
                 assert!(reads > 10, "the check has ended after {reads} reads");
                 break;
             }
-            testbed
-                .store
-                .delete_backup(&testbed.prefix, "at3")
-                .await
-                .unwrap();
+            bed.store.delete_backup(&bed.prefix, "at3").await.unwrap();
             let problems = check.await.unwrap().problems;
             assert_eq!(problems, [""; 0], "after {reads} reads");
         }
@@ -313,149 +289,126 @@ async fn pause_after(mut reads: usize, work: &mut (impl Future + Unpin)) -> bool
 
 #[tokio::test]
 async fn a_backup_is_usable_without_its_list_of_packs() {
-    let testbed = Testbed::new().await;
-    let backup = testbed.back_up(1, "", &pages(1..9)).await;
+    let bed = Testbed::new().await;
+    let backup = bed.back_up(1, "", &pages(1..9)).await;
     let (list, packs) = (
         backup.pack_list_name().unwrap(),
-        testbed.store.map(&backup).await.unwrap().packs,
+        bed.store.map(&backup).await.unwrap().packs,
     );
     // Earlier versions wrote no list.
     for fault in ["none", "flipped", "missing"] {
         match fault {
-            "flipped" => testbed.damage(&list, |bytes| bytes[30] ^= 1),
-            "missing" => fs::remove_file(testbed.path(&list)).unwrap(),
+            "flipped" => bed.damage(&list, |bytes| bytes[30] ^= 1),
+            "missing" => fs::remove_file(bed.path(&list)).unwrap(),
             _ => {}
         }
-        assert_eq!(testbed.store.packs_of(&backup).await.unwrap(), packs);
-        assert_eq!(testbed.collect(0, 0).await.unwrap(), Collected::default());
-        assert_eq!(testbed.check(true).await.problems, [""; 0], "{fault}");
+        assert_eq!(bed.store.packs_of(&backup).await.unwrap(), packs);
+        assert_eq!(bed.collect(0, 0).await.unwrap(), Collected::default());
+        assert_eq!(bed.check(true).await.problems, [""; 0], "{fault}");
     }
 }
 
 #[tokio::test]
 async fn a_backup_whose_packs_were_collected_gets_no_manifest() {
-    let testbed = Testbed::new().await;
-    let ((in_time, _), (late, _)) = (
-        testbed.pack(&pages([1])).await,
-        testbed.pack(&pages([2])).await,
-    );
-    assert_eq!(testbed.collect(0, 0).await.unwrap().marked, 2);
-    testbed
-        .store
-        .finish_backup(&testbed.manifest(1, ""), in_time)
+    let bed = Testbed::new().await;
+    let ((in_time, _), (late, _)) = (bed.pack(&pages([1])).await, bed.pack(&pages([2])).await);
+    assert_eq!(bed.collect(0, 0).await.unwrap().marked, 2);
+    bed.store
+        .finish_backup(&bed.manifest(1, ""), in_time)
         .await
         .unwrap();
-    assert_eq!(testbed.collect(10, 0).await.unwrap().deleted, 1);
+    assert_eq!(bed.collect(10, 0).await.unwrap().deleted, 1);
     assert_eq!(
-        code(
-            testbed
-                .store
-                .finish_backup(&testbed.manifest(2, ""), late)
-                .await
-        ),
+        code(bed.store.finish_backup(&bed.manifest(2, ""), late).await),
         "store.missing"
     );
-    assert_eq!(testbed.check(true).await.problems, [""; 0]);
+    assert_eq!(bed.check(true).await.problems, [""; 0]);
 }
 
 #[tokio::test]
 async fn a_lost_pack_is_reported_and_avoided_by_restores_and_later_backups() {
     for fault in ["missing", "cut", "flipped", "foreign"] {
-        let testbed = Testbed::new().await;
+        let bed = Testbed::new().await;
         let (good, bad) = (
-            testbed.back_up(1, "", &pages(1..9)).await,
-            testbed.back_up(2, "", &pages(11..19)).await,
+            bed.back_up(1, "", &pages(1..9)).await,
+            bed.back_up(2, "", &pages(11..19)).await,
         );
-        let (name, other) = (
-            first_pack(&testbed, &bad).await,
-            first_pack(&testbed, &good).await,
-        );
+        let (name, other) = (first_pack(&bed, &bad).await, first_pack(&bed, &good).await);
         match fault {
-            "missing" => fs::remove_file(testbed.path(&name)).unwrap(),
-            "cut" => testbed.damage(&name, |bytes| bytes.truncate(9000)),
-            "flipped" => testbed.damage(&name, |bytes| bytes[9000] ^= 1),
-            _ => testbed.damage(&name, |bytes| {
-                *bytes = fs::read(testbed.path(&other)).unwrap()
-            }),
+            "missing" => fs::remove_file(bed.path(&name)).unwrap(),
+            "cut" => bed.damage(&name, |bytes| bytes.truncate(9000)),
+            "flipped" => bed.damage(&name, |bytes| bytes[9000] ^= 1),
+            _ => bed.damage(&name, |bytes| *bytes = fs::read(bed.path(&other)).unwrap()),
         }
-        let checked = testbed.check(["flipped", "foreign"].contains(&fault)).await;
+        let checked = bed.check(["flipped", "foreign"].contains(&fault)).await;
         assert!(
             checked.broken_backups == ["at2"] && checked.problems[0].contains(&name),
             "{fault}: {checked:?}"
         );
-        assert!(testbed.read(&bad).await.unwrap_err().is_loss());
-        let plan = testbed.plan(Moment::Latest).await.unwrap();
+        assert!(bed.read(&bad).await.unwrap_err().is_loss());
+        let plan = bed.plan(Moment::Latest).await.unwrap();
         assert!(
             plan.base == good && plan.notes[0].contains(&name),
             "{fault}: {plan:?}"
         );
-        let again = testbed.back_up(3, "", &pages(11..19)).await;
-        assert!(testbed.read(&again).await.unwrap() == pages(11..19));
+        let again = bed.back_up(3, "", &pages(11..19)).await;
+        assert!(bed.read(&again).await.unwrap() == pages(11..19));
     }
 }
 
 #[tokio::test]
 async fn check_finds_a_deleted_manifest_and_a_map_with_paths_outside_the_data_directory() {
-    let testbed = Testbed::new().await;
-    testbed.back_up(1, "", &[]).await;
-    fs::remove_file(testbed.path(&testbed.prefix.manifest_name("at1").unwrap())).unwrap();
+    let bed = Testbed::new().await;
+    bed.back_up(1, "", &[]).await;
+    fs::remove_file(bed.path(&bed.prefix.manifest_name("at1").unwrap())).unwrap();
     for (second, name) in [(2, "../x"), (3, "/x")] {
         let map = Map {
             packs: Vec::new(),
             files: vec![MappedFile::new(name.into(), 0, 0, &[])],
         };
-        testbed
-            .store
-            .finish_backup(&testbed.manifest(second, ""), map)
+        bed.store
+            .finish_backup(&bed.manifest(second, ""), map)
             .await
             .unwrap();
     }
-    assert_eq!(
-        testbed.check(false).await.broken_backups,
-        ["at1", "at2", "at3"]
-    );
+    assert_eq!(bed.check(false).await.broken_backups, ["at1", "at2", "at3"]);
 }
 
 #[tokio::test]
 async fn the_newest_topology_backup_is_always_kept() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     for time_ms in [9, 10, 10] {
-        testbed
-            .store
+        bed.store
             .put_topology(time_ms, pages(1..time_ms as u32))
             .await
             .unwrap();
     }
     assert_eq!(
-        code(testbed.store.put_topology(10, Vec::new()).await),
+        code(bed.store.put_topology(10, Vec::new()).await),
         "store.conflict"
     );
-    testbed.store.trim_topologies(0).await.unwrap();
-    assert_eq!(testbed.store.topologies().await.unwrap(), [10]);
-    assert!(testbed.store.topology(10).await.unwrap() == pages(1..10));
+    bed.store.trim_topologies(0).await.unwrap();
+    assert_eq!(bed.store.topologies().await.unwrap(), [10]);
+    assert!(bed.store.topology(10).await.unwrap() == pages(1..10));
 }
 
 #[tokio::test]
 async fn the_last_topology_backup_of_each_recent_day_is_kept() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     let times = [(1, 5), (20, 1), (20, 2), (40, 1), (40, 2), (40, 3)]
         .map(|(day, ms): (u64, u64)| day * vt_proto::backups::DAY_MS + ms);
     for time_ms in times {
-        testbed
-            .store
-            .put_topology(time_ms, Vec::new())
-            .await
-            .unwrap();
+        bed.store.put_topology(time_ms, Vec::new()).await.unwrap();
     }
-    testbed.store.trim_topologies(2).await.unwrap();
-    let kept = testbed.store.topologies().await.unwrap();
+    bed.store.trim_topologies(2).await.unwrap();
+    let kept = bed.store.topologies().await.unwrap();
     assert_eq!(kept, [times[2], times[4], times[5]]);
 }
 
 #[tokio::test]
 async fn a_map_of_a_hundred_thousand_tables_is_stored_and_read() {
-    let testbed = Testbed::new().await;
-    let mut packer = testbed.store.packer(&testbed.prefix, "").await.unwrap();
+    let bed = Testbed::new().await;
+    let mut packer = bed.store.packer(&bed.prefix, "").await.unwrap();
     let places = packer.add(&pages([1]), PAGE);
     let file = |table: u32| {
         let name = format!("k{}/t{table}.ibd", table / 100);
@@ -463,12 +416,9 @@ async fn a_map_of_a_hundred_thousand_tables_is_stored_and_read() {
     };
     let map = packer.finish((0..100_000).map(file).collect());
     for pack in packer.full() {
-        testbed.store.put(&pack).await.unwrap();
+        bed.store.put(&pack).await.unwrap();
     }
-    let manifest = testbed.manifest(1, "");
-    testbed.store.finish_backup(&manifest, map).await.unwrap();
-    assert_eq!(
-        testbed.store.map(&manifest).await.unwrap().files.len(),
-        100_000
-    );
+    let manifest = bed.manifest(1, "");
+    bed.store.finish_backup(&manifest, map).await.unwrap();
+    assert_eq!(bed.store.map(&manifest).await.unwrap().files.len(), 100_000);
 }

@@ -6,27 +6,27 @@ use super::*;
 
 #[tokio::test]
 async fn requests_that_nobody_polls_do_not_block_the_store() {
-    let testbed = Testbed::new().await;
-    let name = testbed.archive(1, "", "A", 1..=10).await.remove(0);
-    let mut idle = Vec::from_iter((0..200).map(|_| Box::pin(testbed.store.segment(name.clone()))));
+    let bed = Testbed::new().await;
+    let name = bed.archive(1, "", "A", 1..=10).await.remove(0);
+    let mut idle = Vec::from_iter((0..200).map(|_| Box::pin(bed.store.segment(name.clone()))));
     for request in &mut idle {
         drop(request.now_or_never());
     }
-    testbed.store.segment(name).await.unwrap();
+    bed.store.segment(name).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_excerpt_has_only_the_segments_of_its_time_range_and_reports_gaps() {
-    let testbed = Testbed::new().await;
-    let names = testbed.archive(1, "", "A", 1..=90).await;
-    fs::remove_file(testbed.path(&names[4])).unwrap();
+    let bed = Testbed::new().await;
+    let names = bed.archive(1, "", "A", 1..=90).await;
+    fs::remove_file(bed.path(&names[4])).unwrap();
     for ((from, until), read, missing) in [
         ((15, 25), "A:11-30", ""),
         ((35, 45), "A:31-40:51-60", "A:41-50"),
         ((65, 200), "A:61-90", ""),
     ] {
         let times = (from * 1_000_000, until * 1_000_000);
-        let excerpt = crate::Excerpt::find(&testbed.store, &testbed.prefix, times)
+        let excerpt = crate::Excerpt::find(&bed.store, &bed.prefix, times)
             .await
             .unwrap();
         let mut found = GtidSet::new();
@@ -35,7 +35,7 @@ async fn an_excerpt_has_only_the_segments_of_its_time_range_and_reports_gaps() {
                 found = found.union(&entry.transaction.gtid);
             }
         };
-        excerpt.read(&testbed.store, take).await.unwrap();
+        excerpt.read(&bed.store, take).await.unwrap();
         assert_eq!((found, excerpt.missing), (set(read), set(missing)));
         assert_eq!(excerpt.archived_until_us, 90_000_000);
     }

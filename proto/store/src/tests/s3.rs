@@ -93,7 +93,7 @@ async fn a_real_s3_server_keeps_backups_and_the_archive() {
         .put("bucket", "made".into())
         .await
         .unwrap();
-    let testbed = Testbed::with(|config| {
+    let bed = Testbed::with(|config| {
         *config = StoreConfig {
             key_file: config.key_file.take(),
             ..writer
@@ -101,29 +101,28 @@ async fn a_real_s3_server_keeps_backups_and_the_archive() {
     })
     .await;
     let content = pages(0..5000);
-    testbed.back_up(1, "A:1", &pages([9999])).await;
-    let backup = testbed.back_up(5, "A:1-5", &content).await;
-    assert_eq!(testbed.back_up(6, "A:1-6", &content).await.bytes_new, 0);
-    assert!(testbed.read(&backup).await.unwrap() == content);
-    let name = testbed.archive(1, "", "A", 1..=30).await.remove(0);
+    bed.back_up(1, "A:1", &pages([9999])).await;
+    let backup = bed.back_up(5, "A:1-5", &content).await;
+    assert_eq!(bed.back_up(6, "A:1-6", &content).await.bytes_new, 0);
+    assert!(bed.read(&backup).await.unwrap() == content);
+    let name = bed.archive(1, "", "A", 1..=30).await.remove(0);
     assert_eq!(
-        testbed.plan(Moment::Latest).await.unwrap().target,
+        bed.plan(Moment::Latest).await.unwrap().target,
         set("A:1-30")
     );
     assert_eq!(
-        testbed.store.prefixes().await.unwrap(),
-        std::slice::from_ref(&testbed.prefix)
+        bed.store.prefixes().await.unwrap(),
+        std::slice::from_ref(&bed.prefix)
     );
     // Repeat a PUT as if its response had been lost, then try one that would overwrite the object.
     let object = Object {
-        bytes: testbed.store.objects.get(&name).await.unwrap(),
+        bytes: bed.store.objects.get(&name).await.unwrap(),
         name,
     };
-    assert_eq!(code(testbed.store.put(&object).await), "ok");
+    assert_eq!(code(bed.store.put(&object).await), "ok");
     assert_eq!(
         code(
-            testbed
-                .store
+            bed.store
                 .put(&Object {
                     bytes: "other".into(),
                     ..object
@@ -133,22 +132,15 @@ async fn a_real_s3_server_keeps_backups_and_the_archive() {
         "store.conflict"
     );
 
-    testbed
-        .store
-        .delete_backup(&testbed.prefix, "at1")
-        .await
-        .unwrap();
-    assert_eq!(testbed.collect(0, 0).await.unwrap().marked, 1);
+    bed.store.delete_backup(&bed.prefix, "at1").await.unwrap();
+    assert_eq!(bed.collect(0, 0).await.unwrap().marked, 1);
     config(&folder, port, "expired");
-    assert_eq!(
-        code(testbed.store.backups(&testbed.prefix).await),
-        "store.refused"
-    );
+    assert_eq!(code(bed.store.backups(&bed.prefix).await), "store.refused");
     config(&folder, port, "reader");
-    assert_eq!(testbed.collect(10, 0).await.unwrap().locked, 1);
+    assert_eq!(bed.collect(10, 0).await.unwrap().locked, 1);
     config(&folder, port, "writer");
-    assert_eq!(testbed.collect(10, 0).await.unwrap().deleted, 1);
-    assert_eq!(testbed.check(true).await.problems, [""; 0]);
+    assert_eq!(bed.collect(10, 0).await.unwrap().deleted, 1);
+    assert_eq!(bed.check(true).await.problems, [""; 0]);
     drop(weed);
 }
 

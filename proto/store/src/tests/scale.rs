@@ -45,13 +45,10 @@ fn write_file(path: &Path, bytes: &[u8]) {
 }
 
 /// Writes a stream in which transaction n is committed at second n and has its own segment. Returns the segment names.
-fn write_stream(testbed: &Testbed, behind: u64, length: u64) -> Vec<String> {
+fn write_stream(bed: &Testbed, behind: u64, length: u64) -> Vec<String> {
     next_millisecond();
     let position = set(&format!("A:1-{behind}"));
-    let mut writer = testbed
-        .store
-        .segment_writer(&testbed.prefix, 1, &position)
-        .unwrap();
+    let mut writer = bed.store.segment_writer(&bed.prefix, 1, &position).unwrap();
     let mut names = Vec::new();
     for number in behind + 1..=behind + length {
         let transaction = Transaction {
@@ -68,7 +65,7 @@ fn write_stream(testbed: &Testbed, behind: u64, length: u64) -> Vec<String> {
             }],
             events: vec![0],
         });
-        write_file(&testbed.path(&object.name), &object.bytes);
+        write_file(&bed.path(&object.name), &object.bytes);
         names.push(object.name);
     }
     names
@@ -76,11 +73,11 @@ fn write_stream(testbed: &Testbed, behind: u64, length: u64) -> Vec<String> {
 
 /// Generates a store with daily backups. Packs are sparse files, and in the newest map every other page begins a run.
 async fn generate(gigabytes: u64, days: u64) -> Testbed {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     let mut packs = Vec::new();
     for number in 0..pack_count(gigabytes) {
         let id = format!("{:013}-{number:016x}", 1);
-        let path = testbed.path(&testbed.prefix.pack_name(&id).unwrap());
+        let path = bed.path(&bed.prefix.pack_name(&id).unwrap());
         write_file(&path, &[]);
         fs::File::create(path).unwrap().set_len(PACK_BYTES).unwrap();
         packs.push(PackName {
@@ -110,14 +107,14 @@ async fn generate(gigabytes: u64, days: u64) -> Testbed {
             packs: packs.clone(),
             files: vec![file],
         };
-        let manifest = testbed.manifest(end, &format!("A:1-{end}"));
-        testbed.store.finish_backup(&manifest, map).await.unwrap();
+        let manifest = bed.manifest(end, &format!("A:1-{end}"));
+        bed.store.finish_backup(&manifest, map).await.unwrap();
         for _ in 0..STREAMS_PER_DAY {
-            write_stream(&testbed, end, stream_length());
+            write_stream(&bed, end, stream_length());
             end += stream_length();
         }
     }
-    testbed
+    bed
 }
 
 /// Simulates twelve hours of the leader's housekeeping. Returns its number of requests, excluding the first poll's.
@@ -159,16 +156,16 @@ fn peak_kib() -> u64 {
 }
 
 /// Runs the housekeeping in a separate process, and returns its request count and peak memory in KiB.
-fn measure(testbed: &Testbed) -> (u64, u64) {
+fn measure(bed: &Testbed) -> (u64, u64) {
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", "--ignored", THIS_TEST])
-        .env(MEASURED, testbed.folder.path())
+        .env(MEASURED, bed.folder.path())
         .env("MALLOC_ARENA_MAX", "1")
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}");
-    let figures = fs::read(testbed.folder.path().join("figures")).unwrap();
+    let figures = fs::read(bed.folder.path().join("figures")).unwrap();
     serde_json::from_slice(&figures).unwrap()
 }
 
@@ -199,28 +196,28 @@ fn the_leaders_requests_and_memory_stay_bounded_for_a_large_store() {
 
 #[tokio::test]
 async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     for second in [1, 25, 31] {
-        testbed.back_up(second, &format!("A:1-{second}"), &[]).await;
+        bed.back_up(second, &format!("A:1-{second}"), &[]).await;
     }
     let streams: Vec<_> = (0..12)
-        .map(|it| write_stream(&testbed, 1 + 3 * it, 3))
+        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
         .collect();
-    let leader = testbed.store.clone().with_catalog(&Catalog::default());
-    let whole = leader.coverage(&testbed.prefix).await.unwrap();
-    let lost = testbed.path(&streams[7][2]);
+    let leader = bed.store.clone().with_catalog(&Catalog::default());
+    let whole = leader.coverage(&bed.prefix).await.unwrap();
+    let lost = bed.path(&streams[7][2]);
     let saved = fs::read(&lost).unwrap();
     fs::remove_file(&lost).unwrap();
     // There are nine older streams, and each poll lists three of them.
     for _ in 0..2 {
-        leader.coverage(&testbed.prefix).await.unwrap();
+        leader.coverage(&bed.prefix).await.unwrap();
     }
     assert_eq!(
-        leader.coverage(&testbed.prefix).await.unwrap().gaps,
+        leader.coverage(&bed.prefix).await.unwrap().gaps,
         set("A:25")
     );
     fs::write(&lost, saved).unwrap();
-    assert_eq!(leader.coverage(&testbed.prefix).await.unwrap(), whole);
+    assert_eq!(leader.coverage(&bed.prefix).await.unwrap(), whole);
     for now_ms in [0, 10] {
         let order = Collect {
             now_ms,
@@ -228,55 +225,44 @@ async fn the_catalog_cache_notices_losses_late_uploads_and_garbage_collection() 
             log_from_ms: 25_000,
             dry_run: false,
         };
-        leader.collect(&testbed.prefix, &order).await.unwrap();
+        leader.collect(&bed.prefix, &order).await.unwrap();
     }
-    write_stream(&testbed, 37, 3);
-    let exact = testbed
-        .store
-        .history(&testbed.prefix)
-        .await
-        .unwrap()
-        .coverage();
+    write_stream(&bed, 37, 3);
+    let exact = bed.store.history(&bed.prefix).await.unwrap().coverage();
     assert_eq!(
         (exact.from_ms, exact.until_ms),
         (Some(25_000), Some(40_000))
     );
-    assert_eq!(leader.coverage(&testbed.prefix).await.unwrap(), exact);
+    assert_eq!(leader.coverage(&bed.prefix).await.unwrap(), exact);
 }
 
 #[tokio::test]
 async fn the_catalog_cache_stops_reporting_a_repaired_problem() {
-    let testbed = Testbed::new().await;
-    testbed.back_up(1, "A:1", &[]).await;
+    let bed = Testbed::new().await;
+    bed.back_up(1, "A:1", &[]).await;
     let streams: Vec<_> = (0..12)
-        .map(|it| write_stream(&testbed, 1 + 3 * it, 3))
+        .map(|it| write_stream(&bed, 1 + 3 * it, 3))
         .collect();
     let (leader, progress) = (
-        testbed.store.clone().with_catalog(&Catalog::default()),
+        bed.store.clone().with_catalog(&Catalog::default()),
         Progress::default(),
     );
-    leader.coverage(&testbed.prefix).await.unwrap();
+    leader.coverage(&bed.prefix).await.unwrap();
     // Losing the oldest segment leaves no gap, and its stream is not next in the rotation when the check runs.
     let first = &streams[0][0];
-    testbed.damage(first, |bytes| bytes.push(0));
-    leader.forget_stream_of(&testbed.prefix, first);
-    leader.coverage(&testbed.prefix).await.unwrap();
-    testbed.damage(first, |bytes| bytes.truncate(bytes.len() - 1));
-    let checked = leader
-        .check(&testbed.prefix, false, &progress)
-        .await
-        .unwrap();
+    bed.damage(first, |bytes| bytes.push(0));
+    leader.forget_stream_of(&bed.prefix, first);
+    leader.coverage(&bed.prefix).await.unwrap();
+    bed.damage(first, |bytes| bytes.truncate(bytes.len() - 1));
+    let checked = leader.check(&bed.prefix, false, &progress).await.unwrap();
     assert_eq!(checked.problems, [""; 0]);
 }
 
 #[tokio::test]
 async fn an_index_costs_one_request_unless_it_is_long() {
-    let testbed = Testbed::new().await;
+    let bed = Testbed::new().await;
     let position = set("");
-    let mut writer = testbed
-        .store
-        .segment_writer(&testbed.prefix, 1, &position)
-        .unwrap();
+    let mut writer = bed.store.segment_writer(&bed.prefix, 1, &position).unwrap();
     for (number, words, requests) in [(1, 10, 1), (2, 10_000, 2)] {
         let word = |_| format!("{:x} ", rand::random::<u64>());
         let transaction = Transaction {
@@ -294,10 +280,10 @@ async fn an_index_costs_one_request_unless_it_is_long() {
             }],
             events,
         });
-        testbed.store.put(&object).await.unwrap();
-        let before = testbed.store.requests();
-        let (_, read) = testbed.store.index(object.name).await.unwrap();
+        bed.store.put(&object).await.unwrap();
+        let before = bed.store.requests();
+        let (_, read) = bed.store.index(object.name).await.unwrap();
         assert!(read == [transaction]);
-        assert_eq!(testbed.store.requests() - before, requests);
+        assert_eq!(bed.store.requests() - before, requests);
     }
 }

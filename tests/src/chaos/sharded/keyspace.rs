@@ -41,47 +41,47 @@ fn schema(set: Set) -> String {
 }
 
 /// Creates keyspace and table. Both replica sets must serve.
-pub async fn create(testbed: &Testbed) -> anyhow::Result<()> {
+pub async fn create(bed: &Testbed) -> anyhow::Result<()> {
     let mut words = vec!["keyspace", "create", KEYSPACE, "--sharded", "--shards", "2"];
     for set in Set::BOTH {
         words.extend(["--replica-set", set.name()]);
     }
-    testbed.vtctl_within(&words, PATIENCE).await?;
-    let file = testbed.files.directory.join("vschema.json");
+    bed.vtctl_within(&words, PATIENCE).await?;
+    let file = bed.files.directory.join("vschema.json");
     fs::write(&file, VSCHEMA)?;
     let file = file.display().to_string();
     let words = ["vschema", "apply", "--keyspace", KEYSPACE, &file];
-    testbed.vtctl_within(&words, PATIENCE).await?;
+    bed.vtctl_within(&words, PATIENCE).await?;
     let words = ["schema", "apply", "--keyspace", KEYSPACE, "--sql", TABLE];
-    testbed.vtctl_within(&words, PATIENCE).await.map(drop)
+    bed.vtctl_within(&words, PATIENCE).await.map(drop)
 }
 
 /// Deletes all rows. Retries, because the router may not have heard of a new keyspace yet.
-pub async fn clear(testbed: &Testbed) -> anyhow::Result<()> {
-    let cleared = retry(|| delete_rows(testbed)).await;
+pub async fn clear(bed: &Testbed) -> anyhow::Result<()> {
+    let cleared = retry(|| delete_rows(bed)).await;
     cleared.context("empty the sharded table")
 }
 
-async fn delete_rows(testbed: &Testbed) -> anyhow::Result<()> {
-    let mut conn = testbed.files.router(FRONT).connect(Some(KEYSPACE)).await?;
+async fn delete_rows(bed: &Testbed) -> anyhow::Result<()> {
+    let mut conn = bed.files.router(FRONT).connect(Some(KEYSPACE)).await?;
     Ok(conn.query_drop("DELETE FROM entry").await?)
 }
 
 /// The rows, once reads by key, a scatter and every tablet agree on them. Retries, because replicas may lag.
-pub async fn rows(testbed: &Testbed) -> anyhow::Result<Rows> {
-    let rows = retry(|| read_everywhere(testbed)).await;
+pub async fn rows(bed: &Testbed) -> anyhow::Result<Rows> {
+    let rows = retry(|| read_everywhere(bed)).await;
     rows.context("read the sharded table")
 }
 
-async fn read_everywhere(testbed: &Testbed) -> anyhow::Result<Rows> {
-    let mut router = testbed.files.router(FRONT).connect(Some(KEYSPACE)).await?;
+async fn read_everywhere(bed: &Testbed) -> anyhow::Result<Rows> {
+    let mut router = bed.files.router(FRONT).connect(Some(KEYSPACE)).await?;
     let mut rows = Rows::new();
     let mut by_key = Vec::new();
     for set in Set::BOTH {
         let key = shard_key(set);
         let found = select(&mut router, &format!("entry WHERE shard_key = {key}")).await?;
         for host in set.hosts() {
-            let mut tablet = Conn::new(testbed.files.admin(host)).await?;
+            let mut tablet = Conn::new(bed.files.admin(host)).await?;
             let stored = select(&mut tablet, &format!("`{}`.entry", schema(set))).await?;
             ensure!(
                 stored == found,

@@ -71,7 +71,7 @@ const WRITES: [&str; 3] = [
     "DELETE l FROM line l JOIN sale s ON s.id = l.sale_id WHERE s.number = 'N99'",
 ];
 
-async fn fill(testbed: &mut Testbed) {
+async fn fill(bed: &mut Testbed) {
     let tables = TABLES.map(|(name, key, ..)| {
         format!(r#""{name}": {{"column_vindexes": [{{"column": "{key}", "name": "hash"}}]}}"#)
     });
@@ -79,32 +79,32 @@ async fn fill(testbed: &mut Testbed) {
         r#"{{"sharded": true, "vindexes": {{"hash": {{"type": "hash"}}}}, "tables": {{{}}}}}"#,
         tables.join(", ")
     );
-    let mut snapshot = (*testbed.router.topology.load()).clone();
+    let mut snapshot = (*bed.router.topology.load()).clone();
     let spread = snapshot
         .keyspaces
         .iter_mut()
         .find(|it| it.name.as_str() == "spread");
     Arc::make_mut(spread.unwrap()).vschema = Some(vschema);
-    assert!(testbed.router.topology.publish(snapshot));
+    assert!(bed.router.topology.publish(snapshot));
     for (name, _, definition, values) in TABLES {
         let create = format!("CREATE TABLE {name} ({definition})");
-        run(&mut testbed.whole, &create).await;
-        run(&mut testbed.spread, &create).await;
+        run(&mut bed.whole, &create).await;
+        run(&mut bed.spread, &create).await;
         let numbers = format!(
             "WITH RECURSIVE all_n (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM all_n WHERE n < {ROWS})"
         );
         let hint = format!("/*+ SET_VAR(cte_max_recursion_depth = {ROWS}) */");
         run(
-            &mut testbed.whole,
+            &mut bed.whole,
             &format!("INSERT {hint} INTO {name} {numbers} SELECT {values} FROM all_n"),
         )
         .await;
         run(
-            &mut testbed.spread,
+            &mut bed.spread,
             &format!("INSERT INTO {name} SELECT * FROM shop.{name}"),
         )
         .await;
-        run(&mut testbed.spread, &format!("ANALYZE TABLE {name}")).await;
+        run(&mut bed.spread, &format!("ANALYZE TABLE {name}")).await;
     }
 }
 
@@ -122,23 +122,14 @@ async fn rows_read(servers: &mut [Conn]) -> u64 {
 
 #[tokio::test]
 async fn typical_statements_read_no_whole_table() {
-    let mut testbed = Testbed::start().await;
-    fill(&mut testbed).await;
-    let mut servers = [
-        testbed.servers[0].admin().await,
-        testbed.servers[1].admin().await,
-    ];
+    let mut bed = Testbed::start().await;
+    fill(&mut bed).await;
+    let mut servers = [bed.servers[0].admin().await, bed.servers[1].admin().await];
     let values = |rows: Vec<Row>| rows.into_iter().map(Row::unwrap).collect::<Vec<_>>();
     for sql in QUERIES.into_iter().chain(WRITES) {
-        let expected = (
-            run(&mut testbed.whole, sql).await,
-            testbed.whole.affected_rows(),
-        );
+        let expected = (run(&mut bed.whole, sql).await, bed.whole.affected_rows());
         let before = rows_read(&mut servers).await;
-        let found = (
-            run(&mut testbed.spread, sql).await,
-            testbed.spread.affected_rows(),
-        );
+        let found = (run(&mut bed.spread, sql).await, bed.spread.affected_rows());
         let read = rows_read(&mut servers).await - before;
         assert_eq!(found, expected, "{sql}");
         assert!(read <= ROWS_READ_MAX, "{sql}: the servers read {read} rows");
@@ -148,48 +139,48 @@ async fn typical_statements_read_no_whole_table() {
         );
     }
     for sql in QUERIES {
-        let expected = values(testbed.whole.exec(sql, ()).await.unwrap());
+        let expected = values(bed.whole.exec(sql, ()).await.unwrap());
         assert_eq!(
-            values(testbed.spread.exec(sql, ()).await.unwrap()),
+            values(bed.spread.exec(sql, ()).await.unwrap()),
             expected,
             "prepared: {sql}"
         );
     }
     // The session must not be pinned to a connection, because it would then get no snapshot either.
-    let explained: Vec<(String, String)> = testbed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
+    let explained: Vec<(String, String)> = bed.spread.query("VEXPLAIN SELECT 1").await.unwrap();
     assert!(
         explained.iter().any(|it| it.1 == "any pooled connection"),
         "{explained:?}"
     );
-    testbed.same(&["SELECT @@eq_range_index_dive_limit"]).await;
+    bed.same(&["SELECT @@eq_range_index_dive_limit"]).await;
     for begin in [
         "BEGIN",
         "SET SESSION transaction_isolation = 'READ-COMMITTED'",
         "SET autocommit = 0",
         "SET autocommit = 1, transaction_isolation = 'REPEATABLE-READ'",
     ] {
-        testbed.same(&[begin]).await;
-        testbed.same(&QUERIES).await;
-        testbed.same(&["COMMIT"]).await;
+        bed.same(&[begin]).await;
+        bed.same(&QUERIES).await;
+        bed.same(&["COMMIT"]).await;
     }
-    steps_are_listed(&mut testbed).await;
-    pages_are_whole_and_disjoint(&mut testbed).await;
-    all_steps_see_one_snapshot(&mut testbed).await;
+    steps_are_listed(&mut bed).await;
+    pages_are_whole_and_disjoint(&mut bed).await;
+    all_steps_see_one_snapshot(&mut bed).await;
 }
 
-async fn pages_are_whole_and_disjoint(testbed: &mut Testbed) {
+async fn pages_are_whole_and_disjoint(bed: &mut Testbed) {
     let join = "FROM line l JOIN article a ON a.id = l.article_id";
     let counted = format!(
         "SELECT SQL_CALC_FOUND_ROWS l.id {join} WHERE (l.id + a.stock) % 10 = 0 ORDER BY l.id LIMIT 10"
     );
     for sql in [&counted, "SELECT FOUND_ROWS()"] {
         assert_eq!(
-            run(&mut testbed.spread, sql).await,
-            run(&mut testbed.whole, sql).await,
+            run(&mut bed.spread, sql).await,
+            run(&mut bed.whole, sql).await,
             "{sql}"
         );
     }
-    testbed.same(&[
+    bed.same(&[
         &format!("SELECT l.sale_id, COUNT(*), l._rowid {join} WHERE l.id = 143 AND l.buyer_id = 1002"),
         "SELECT id FROM article, JSON_TABLE(IF(id % 9 = 0, '[1]', '[]'), '$[*]' COLUMNS (x INT PATH '$')) j ORDER BY id LIMIT 5",
         "SET character_set_connection = utf16",
@@ -204,14 +195,14 @@ async fn pages_are_whole_and_disjoint(testbed: &mut Testbed) {
             let page = format!(
                 "SELECT a.id FROM article a JOIN line l ON l.id = a.id {order} LIMIT {offset}, 100"
             );
-            seen.extend(testbed.spread.query::<u64, _>(page).await.unwrap());
+            seen.extend(bed.spread.query::<u64, _>(page).await.unwrap());
         }
         assert_eq!(seen.len(), 500, "{order}");
     }
 }
 
-async fn steps_are_listed(testbed: &mut Testbed) {
-    let steps: Vec<Row> = testbed
+async fn steps_are_listed(bed: &mut Testbed) {
+    let steps: Vec<Row> = bed
         .spread
         .query(format!("VEXPLAIN QUERIES {}", QUERIES[8]))
         .await
@@ -232,15 +223,12 @@ async fn steps_are_listed(testbed: &mut Testbed) {
 }
 
 /// The join waits for a locked table after it has read the first keys. Meanwhile another session changes those.
-async fn all_steps_see_one_snapshot(testbed: &mut Testbed) {
+async fn all_steps_see_one_snapshot(bed: &mut Testbed) {
     let sql =
         "SELECT s.id, l.id FROM sale s LEFT JOIN line l ON l.sale_id = s.id WHERE s.number = 'N5'";
-    let before = run(&mut testbed.spread, sql).await;
+    let before = run(&mut bed.spread, sql).await;
     assert_eq!(before, [[Value::from("5"), Value::from("5")]]);
-    let (mut locker, mut watcher) = (
-        testbed.servers[0].admin().await,
-        testbed.servers[0].admin().await,
-    );
+    let (mut locker, mut watcher) = (bed.servers[0].admin().await, bed.servers[0].admin().await);
     let schemas = "SELECT table_schema FROM information_schema.tables WHERE table_name = 'line' AND table_schema <> 'shop'";
     let schema: Option<String> = locker.query_first(schemas).await.unwrap();
     run(
@@ -248,7 +236,7 @@ async fn all_steps_see_one_snapshot(testbed: &mut Testbed) {
         &format!("LOCK TABLES `{}`.line WRITE", schema.unwrap()),
     )
     .await;
-    let mut writer = Conn::new(testbed.router.options("spread")).await.unwrap();
+    let mut writer = Conn::new(bed.router.options("spread")).await.unwrap();
     let change = async {
         let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'";
         while number(&mut watcher, waiting).await == 0 {
@@ -261,7 +249,7 @@ async fn all_steps_see_one_snapshot(testbed: &mut Testbed) {
         .await;
         run(&mut locker, "UNLOCK TABLES").await;
     };
-    let both = async { tokio::join!(run(&mut testbed.spread, sql), change).0 };
+    let both = async { tokio::join!(run(&mut bed.spread, sql), change).0 };
     assert_eq!(
         tokio::time::timeout(Duration::from_secs(60), both)
             .await
@@ -269,7 +257,7 @@ async fn all_steps_see_one_snapshot(testbed: &mut Testbed) {
         before
     );
     assert_eq!(
-        run(&mut testbed.spread, sql).await,
+        run(&mut bed.spread, sql).await,
         [[Value::from("1000005"), Value::NULL]]
     );
 }

@@ -8,7 +8,7 @@ use super::{Testbed, run};
 const FOUND: &str = "SELECT FOUND_ROWS() AS found";
 
 /// `product` needs about 21,000 rows, so that deep pages get bounds.
-pub async fn have_the_rows_and_counts_of_one_server(testbed: &mut Testbed) {
+pub async fn have_the_rows_and_counts_of_one_server(bed: &mut Testbed) {
     for select in [
         "SELECT id, name FROM product ORDER BY id DESC LIMIT 3 OFFSET 2",
         "SELECT id, name FROM product ORDER BY id LIMIT 15000, 5",
@@ -20,7 +20,7 @@ pub async fn have_the_rows_and_counts_of_one_server(testbed: &mut Testbed) {
     ] {
         // Warnings differ: the router does not say that FOUND_ROWS() is deprecated.
         let mut seen = Vec::new();
-        for session in [&mut testbed.spread, &mut testbed.whole] {
+        for session in [&mut bed.spread, &mut bed.whole] {
             let as_text = (run(session, select).await, run(session, FOUND).await);
             let rows: Vec<Row> = session.exec(select, ()).await.unwrap();
             let rows: Vec<_> = rows.into_iter().map(Row::unwrap).collect();
@@ -28,15 +28,14 @@ pub async fn have_the_rows_and_counts_of_one_server(testbed: &mut Testbed) {
         }
         assert!(seen[0] == seen[1], "{select}");
     }
-    testbed
-        .same(&[
-            "SET sql_select_limit = 2",
-            "SELECT id FROM product ORDER BY id",
-            "SELECT id FROM product ORDER BY id LIMIT 1, 5",
-            "SET sql_select_limit = DEFAULT",
-        ])
-        .await;
-    let all = run(&mut testbed.spread, "SELECT id FROM product LIMIT 12000").await;
-    let page = run(&mut testbed.spread, "SELECT id FROM product LIMIT 11000, 5").await;
+    bed.same(&[
+        "SET sql_select_limit = 2",
+        "SELECT id FROM product ORDER BY id",
+        "SELECT id FROM product ORDER BY id LIMIT 1, 5",
+        "SET sql_select_limit = DEFAULT",
+    ])
+    .await;
+    let all = run(&mut bed.spread, "SELECT id FROM product LIMIT 12000").await;
+    let page = run(&mut bed.spread, "SELECT id FROM product LIMIT 11000, 5").await;
     assert_eq!(page, all[11_000..11_005]);
 }

@@ -12,55 +12,53 @@ const NEXT_JOB: &str = "SELECT id FROM product ORDER BY id LIMIT 1 FOR UPDATE SK
 const UPDATE: &str = "UPDATE product SET amount = 7 WHERE amount IN (SELECT id FROM sample)";
 const SAFE_UPDATES: u16 = 1175;
 
-async fn session(testbed: &Testbed) -> Conn {
-    Conn::new(testbed.router.options("spread")).await.unwrap()
+async fn session(bed: &Testbed) -> Conn {
+    Conn::new(bed.router.options("spread")).await.unwrap()
 }
 
 #[tokio::test]
 async fn writes_that_read_rows_behave_as_on_one_server() {
-    let mut testbed = Testbed::start().await;
-    testbed
-        .same(&[
-            "CREATE TABLE sample (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
-            "CREATE TABLE copy (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
-            // This UPDATE matches no rows.
-            UPDATE,
-        ])
-        .await;
-    wide_rows_keep_the_transaction(&mut testbed).await;
-    settings_are_obeyed(&mut testbed).await;
-    a_queue_passes_a_waiting_alter(&mut testbed).await;
+    let mut bed = Testbed::start().await;
+    bed.same(&[
+        "CREATE TABLE sample (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
+        "CREATE TABLE copy (id BIGINT PRIMARY KEY, b MEDIUMBLOB)",
+        // This UPDATE matches no rows.
+        UPDATE,
+    ])
+    .await;
+    wide_rows_keep_the_transaction(&mut bed).await;
+    settings_are_obeyed(&mut bed).await;
+    a_queue_passes_a_waiting_alter(&mut bed).await;
 }
 
 /// The rows take 12 MB, more than the router buffers of one response.
-async fn wide_rows_keep_the_transaction(testbed: &mut Testbed) {
+async fn wide_rows_keep_the_transaction(bed: &mut Testbed) {
     let rows: Vec<_> = (1..=120)
         .map(|id| format!("({id}, REPEAT('x', 100000))"))
         .collect();
     let fill = format!("INSERT INTO sample VALUES {}", rows.join(", "));
-    run(&mut testbed.spread, &fill).await;
-    run(&mut testbed.whole, &fill).await;
-    testbed
-        .same(&[
-            "BEGIN",
-            "INSERT INTO copy SELECT id + 1, b FROM sample",
-            "UPDATE copy SET b = (SELECT CONCAT(b, 'y') FROM sample WHERE sample.id = copy.id - 1)",
-            "SELECT COUNT(*), SUM(LENGTH(b)) FROM copy",
-            "ROLLBACK",
-        ])
-        .await;
+    run(&mut bed.spread, &fill).await;
+    run(&mut bed.whole, &fill).await;
+    bed.same(&[
+        "BEGIN",
+        "INSERT INTO copy SELECT id + 1, b FROM sample",
+        "UPDATE copy SET b = (SELECT CONCAT(b, 'y') FROM sample WHERE sample.id = copy.id - 1)",
+        "SELECT COUNT(*), SUM(LENGTH(b)) FROM copy",
+        "ROLLBACK",
+    ])
+    .await;
 }
 
-async fn settings_are_obeyed(testbed: &mut Testbed) {
-    run(&mut testbed.spread, "SET sql_safe_updates = 1").await;
-    testbed.fails(UPDATE, SAFE_UPDATES).await;
-    run(&mut testbed.spread, "SET sql_safe_updates = 0").await;
+async fn settings_are_obeyed(bed: &mut Testbed) {
+    run(&mut bed.spread, "SET sql_safe_updates = 1").await;
+    bed.fails(UPDATE, SAFE_UPDATES).await;
+    run(&mut bed.spread, "SET sql_safe_updates = 0").await;
 
-    let mut other = session(testbed).await;
+    let mut other = session(bed).await;
     run(&mut other, "BEGIN").await;
     run(&mut other, "UPDATE sample SET b = '' WHERE id IN (1, 4)").await;
     for scope in ["", "SESSION"] {
-        let mut writer = session(testbed).await;
+        let mut writer = session(bed).await;
         let level = format!("SET {scope} TRANSACTION ISOLATION LEVEL READ COMMITTED");
         let short_wait = "SET innodb_lock_wait_timeout = 1";
         for sql in [short_wait, level.as_str(), "BEGIN", UPDATE, "ROLLBACK"] {
@@ -70,26 +68,19 @@ async fn settings_are_obeyed(testbed: &mut Testbed) {
     run(&mut other, "ROLLBACK").await;
 }
 
-async fn a_queue_passes_a_waiting_alter(testbed: &mut Testbed) {
+async fn a_queue_passes_a_waiting_alter(bed: &mut Testbed) {
     const WAITING: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'";
-    let mut other = session(testbed).await;
-    let mut admins = [
-        testbed.servers[0].admin().await,
-        testbed.servers[1].admin().await,
-    ];
-    run(&mut testbed.spread, "BEGIN").await;
+    let mut other = session(bed).await;
+    let mut admins = [bed.servers[0].admin().await, bed.servers[1].admin().await];
+    run(&mut bed.spread, "BEGIN").await;
     // After a plain read, one server too would report a deadlock with the ALTER.
-    run(
-        &mut testbed.spread,
-        "SELECT COUNT(*) FROM product FOR UPDATE",
-    )
-    .await;
+    run(&mut bed.spread, "SELECT COUNT(*) FROM product FOR UPDATE").await;
     let work = async {
         while number(&mut admins[0], WAITING).await + number(&mut admins[1], WAITING).await == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(number(&mut testbed.spread, NEXT_JOB).await, 1);
-        run(&mut testbed.spread, "ROLLBACK").await;
+        assert_eq!(number(&mut bed.spread, NEXT_JOB).await, 1);
+        run(&mut bed.spread, "ROLLBACK").await;
     };
     let work = tokio::time::timeout(Duration::from_secs(60), work);
     let alter = other.query_drop("ALTER TABLE product COMMENT 'jobs'");
@@ -99,9 +90,9 @@ async fn a_queue_passes_a_waiting_alter(testbed: &mut Testbed) {
 
 #[tokio::test]
 async fn a_job_queue_query_works_without_a_second_connection() {
-    let mut testbed = Testbed::start_with(|config| config.pool.connections = 1).await;
-    run(&mut testbed.spread, "BEGIN").await;
-    run(&mut testbed.spread, "SELECT COUNT(*) FROM product").await;
-    assert_eq!(number(&mut testbed.spread, NEXT_JOB).await, 1);
-    run(&mut testbed.spread, "COMMIT").await;
+    let mut bed = Testbed::start_with(|config| config.pool.connections = 1).await;
+    run(&mut bed.spread, "BEGIN").await;
+    run(&mut bed.spread, "SELECT COUNT(*) FROM product").await;
+    assert_eq!(number(&mut bed.spread, NEXT_JOB).await, 1);
+    run(&mut bed.spread, "COMMIT").await;
 }

@@ -10,15 +10,15 @@ use super::{Testbed, metric, number, run};
 /// A write and a prepared read wait for a shard's primary, while the shard moves to the other replica set.
 #[tokio::test]
 async fn a_held_statement_runs_where_its_shard_has_moved() {
-    let mut testbed = Testbed::start().await;
-    let mut reader = Conn::new(testbed.router.options("spread")).await.unwrap();
+    let mut bed = Testbed::start().await;
+    let mut reader = Conn::new(bed.router.options("spread")).await.unwrap();
     let read = reader
         .prep("SELECT name FROM product WHERE id = ?")
         .await
         .unwrap();
-    let mut snapshot = (*testbed.router.topology.load()).clone();
+    let mut snapshot = (*bed.router.topology.load()).clone();
     let spread = snapshot.keyspaces.len() - 1;
-    let mut admin = testbed.servers[0].admin().await;
+    let mut admin = bed.servers[0].admin().await;
     for shard in &snapshot.keyspaces[spread].shards[2..] {
         let schema = &shard.schema;
         let copy = format!(
@@ -28,8 +28,8 @@ async fn a_held_statement_runs_where_its_shard_has_moved() {
         admin.query_drop(copy).await.unwrap();
     }
     Arc::make_mut(&mut snapshot.replica_sets[1]).primary = None;
-    assert!(testbed.router.topology.publish(snapshot.clone()));
-    let router = &testbed.router;
+    assert!(bed.router.topology.publish(snapshot.clone()));
+    let router = &bed.router;
     let moves = async {
         while !metric(router, "held_statements ").ends_with(" 2") {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -40,8 +40,7 @@ async fn a_held_statement_runs_where_its_shard_has_moved() {
         assert!(router.topology.publish(snapshot));
     };
     let (written, name, ()) = tokio::join!(
-        testbed
-            .spread
+        bed.spread
             .query_drop("UPDATE product SET amount = 40 WHERE id = 4"),
         reader.exec_first::<String, _, _>(&read, (4,)),
         moves
@@ -49,39 +48,38 @@ async fn a_held_statement_runs_where_its_shard_has_moved() {
     written.unwrap();
     assert_eq!(name.unwrap().as_deref(), Some("moved"));
     let amount = "SELECT amount FROM product WHERE id = 4 AND name = 'moved'";
-    assert_eq!(number(&mut testbed.spread, amount).await, 40);
+    assert_eq!(number(&mut bed.spread, amount).await, 40);
 }
 
 /// After a new revision, one statement reloads the table's columns. Other cached plans stay unless the columns changed.
-pub async fn cached_plans_outlive_a_revision(testbed: &mut Testbed) {
+pub async fn cached_plans_outlive_a_revision(bed: &mut Testbed) {
     let all = ["name", "amount", "id"].map(|it| format!("SELECT {it} FROM product WHERE id = 1"));
-    let plans_for_all = async |testbed: &mut Testbed| {
-        let mut snapshot = (*testbed.router.topology.load()).clone();
+    let plans_for_all = async |bed: &mut Testbed| {
+        let mut snapshot = (*bed.router.topology.load()).clone();
         snapshot.version.revision.0 += 1;
-        assert!(testbed.router.topology.publish(snapshot));
-        let made = |testbed: &Testbed| {
-            testbed
-                .plans_made()
+        assert!(bed.router.topology.publish(snapshot));
+        let made = |bed: &Testbed| {
+            bed.plans_made()
                 .rsplit(' ')
                 .next()
                 .unwrap()
                 .parse::<u64>()
                 .unwrap()
         };
-        let before = made(testbed);
+        let before = made(bed);
         for sql in &all {
-            run(&mut testbed.spread, sql).await;
+            run(&mut bed.spread, sql).await;
         }
-        made(testbed) - before
+        made(bed) - before
     };
-    plans_for_all(testbed).await;
-    assert_eq!(plans_for_all(testbed).await, 1);
+    plans_for_all(bed).await;
+    assert_eq!(plans_for_all(bed).await, 1);
     let widen = "ALTER TABLE `spread$_40`.product ADD more INT INVISIBLE";
-    testbed.servers[0]
+    bed.servers[0]
         .admin()
         .await
         .query_drop(widen)
         .await
         .unwrap();
-    assert_eq!(plans_for_all(testbed).await, 3);
+    assert_eq!(plans_for_all(bed).await, 3);
 }

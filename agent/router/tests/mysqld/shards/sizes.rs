@@ -25,15 +25,15 @@ async fn refused(session: &mut Conn, sql: &str, code: u16, words: &str) {
     }
 }
 
-pub async fn limits_are_named(testbed: &mut Testbed) {
+pub async fn limits_are_named(bed: &mut Testbed) {
     let nested = |depth: usize| {
         let (open, close) = ("(SELECT id FROM ".repeat(depth), ") AS t".repeat(depth));
         format!("SELECT COUNT(*) FROM {open}product{close}")
     };
-    testbed.same(&[&chain(20, "@ a"), &nested(20)]).await;
+    bed.same(&[&chain(20, "@ a"), &nested(20)]).await;
     // Deeper than a server allows, so it is only planned.
     let deepest = format!("VEXPLAIN PLAN {}", chain(98, "@ a"));
-    testbed.spread.query_drop(deepest).await.unwrap();
+    bed.spread.query_drop(deepest).await.unwrap();
     let unions = format!("TABLE product{}", " UNION TABLE product".repeat(2_000));
     let assignments = format!("SET @a = 1{}", ",@a=1".repeat(100_000));
     for (sql, words) in [
@@ -50,14 +50,14 @@ pub async fn limits_are_named(testbed: &mut Testbed) {
             "4096 aggregates",
         ),
     ] {
-        refused(&mut testbed.spread, &sql, 1235, words).await;
+        refused(&mut bed.spread, &sql, 1235, words).await;
     }
 
-    let small = TestRouter::start(&testbed.servers[0], |config| config.memory_max = 4 << 20);
+    let small = TestRouter::start(&bed.servers[0], |config| config.memory_max = 4 << 20);
     assert!(
         small
             .topology
-            .publish((*testbed.router.topology.load()).clone())
+            .publish((*bed.router.topology.load()).clone())
     );
     let mut session = Conn::new(small.options("spread")).await.unwrap();
     let list = |count| {
@@ -75,7 +75,7 @@ pub async fn limits_are_named(testbed: &mut Testbed) {
         refused(&mut session, &sql, 1104, "4 MiB (memory_max_mb").await;
     }
     // Each run needs more than half of the memory limit, so the second shows that the first freed it.
-    let expected = number(&mut testbed.spread, &list(1)).await;
+    let expected = number(&mut bed.spread, &list(1)).await;
     for _ in 0..2 {
         assert_eq!(number(&mut session, &list(25_000)).await, expected);
     }

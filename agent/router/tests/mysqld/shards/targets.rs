@@ -15,11 +15,9 @@ async fn ids(session: &mut Conn, sql: &str) -> Vec<u8> {
     found
 }
 
-pub async fn choose_shards(testbed: &mut Testbed) {
+pub async fn choose_shards(bed: &mut Testbed) {
     // 1 and 2 lie in -40, 3 in 40-80, 4 and 6 in c0-.
-    let mut range = Conn::new(testbed.router.options("spread[40-]"))
-        .await
-        .unwrap();
+    let mut range = Conn::new(bed.router.options("spread[40-]")).await.unwrap();
     assert_eq!(ids(&mut range, "SELECT id FROM product").await, [3, 4, 6]);
     assert_eq!(
         ids(&mut range, "SELECT COUNT(*) FROM spread.product").await,
@@ -32,7 +30,7 @@ pub async fn choose_shards(testbed: &mut Testbed) {
     run(&mut range, "ROLLBACK").await;
     run(&mut range, "CREATE TABLE note (id INT PRIMARY KEY)").await;
     assert!(
-        run(&mut testbed.spread, "SHOW TABLES LIKE 'note'")
+        run(&mut bed.spread, "SHOW TABLES LIKE 'note'")
             .await
             .is_empty()
     );
@@ -42,9 +40,7 @@ pub async fn choose_shards(testbed: &mut Testbed) {
     assert_eq!(code(range.query_drop(insert).await), 1235);
     assert_eq!(code(range.query_drop("USE `spread[40-50]`").await), 1049);
 
-    let mut shard = Conn::new(testbed.router.options("spread:40-80"))
-        .await
-        .unwrap();
+    let mut shard = Conn::new(bed.router.options("spread:40-80")).await.unwrap();
     assert_eq!(code(shard.query_drop(insert).await), 1235);
     run(
         &mut shard,
@@ -61,7 +57,7 @@ pub async fn choose_shards(testbed: &mut Testbed) {
         [["OLAP".into()]]
     );
 
-    let session = &mut testbed.spread;
+    let session = &mut bed.spread;
     for (id, expected) in [(3, &[3][..]), (4, &[])] {
         let sql = format!("SELECT id FROM `spread[-80]`.product WHERE id = {id}");
         assert_eq!(ids(session, &sql).await, expected);
@@ -72,13 +68,11 @@ pub async fn choose_shards(testbed: &mut Testbed) {
         [1, 2, 3, 4, 6]
     );
     assert_eq!(run(session, "SHOW GLOBAL GTID_EXECUTED").await.len(), 4);
-    testbed
-        .fails("DELETE FROM `spread[40-50]`.product", 1146)
-        .await;
+    bed.fails("DELETE FROM `spread[40-50]`.product", 1146).await;
 }
 
-pub async fn do_without_a_database(testbed: &mut Testbed) {
-    let mut nowhere = Conn::new(testbed.router.options("")).await.unwrap();
+pub async fn do_without_a_database(bed: &mut Testbed) {
+    let mut nowhere = Conn::new(bed.router.options("")).await.unwrap();
     run(&mut nowhere, "ALTER TABLE product ADD note INT DEFAULT 1").await;
     assert_eq!(
         number(&mut nowhere, "SELECT SUM(note) FROM product").await,

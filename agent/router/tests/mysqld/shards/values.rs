@@ -20,10 +20,10 @@ const SETTINGS: [&str; 10] = [
     "SET sql_mode = 'TRADITIONAL,PAD_CHAR_TO_FULL_LENGTH,HIGH_NOT_PRECEDENCE', sql_auto_is_null = 1",
 ];
 
-async fn sessions(testbed: &Testbed, setting: &str) -> [Conn; 2] {
+async fn sessions(bed: &Testbed, setting: &str) -> [Conn; 2] {
     let mut both = [
-        Conn::new(testbed.router.options("spread")).await.unwrap(),
-        testbed.router.connect().await,
+        Conn::new(bed.router.options("spread")).await.unwrap(),
+        bed.router.connect().await,
     ];
     for session in &mut both {
         run(session, setting).await;
@@ -48,9 +48,9 @@ fn assert_same(what: &str, found: &[Vec<Value>], expected: &[Vec<Value>]) {
 }
 
 /// Compares a table in both keyspaces. Without ORDER BY, each server returns its own rows and none are copied.
-async fn assert_stored(testbed: &mut Testbed, list: &str, table: &str, what: &str) {
+async fn assert_stored(bed: &mut Testbed, list: &str, table: &str, what: &str) {
     let mut both = Vec::new();
-    for session in [&mut testbed.spread, &mut testbed.whole] {
+    for session in [&mut bed.spread, &mut bed.whole] {
         let mut rows = run(session, &format!("SELECT id, {list} FROM {table}")).await;
         rows.sort_by_key(|row| row[0].as_sql(true));
         both.push(rows);
@@ -60,9 +60,9 @@ async fn assert_stored(testbed: &mut Testbed, list: &str, table: &str, what: &st
 }
 
 /// Compares the sample values row by row, because a subquery in the select list would copy rows between servers.
-async fn assert_samples(testbed: &mut Testbed, samples: &Samples, table: &str, what: &str) {
-    assert_stored(testbed, "1", table, what).await;
-    let ids: Vec<u64> = testbed
+async fn assert_samples(bed: &mut Testbed, samples: &Samples, table: &str, what: &str) {
+    assert_stored(bed, "1", table, what).await;
+    let ids: Vec<u64> = bed
         .whole
         .query(format!("SELECT id FROM {table}"))
         .await
@@ -73,15 +73,15 @@ async fn assert_samples(testbed: &mut Testbed, samples: &Samples, table: &str, w
             samples.fingerprint()
         );
         let (found, expected) = (
-            run(&mut testbed.spread, &sql).await,
-            run(&mut testbed.whole, &sql).await,
+            run(&mut bed.spread, &sql).await,
+            run(&mut bed.whole, &sql).await,
         );
         assert_same(what, &found, &expected);
     }
 }
 
-async fn each(testbed: &mut Testbed, all: &[&str]) {
-    for session in [&mut testbed.spread, &mut testbed.whole] {
+async fn each(bed: &mut Testbed, all: &[&str]) {
+    for session in [&mut bed.spread, &mut bed.whole] {
         for sql in all {
             run(session, sql).await;
         }
@@ -101,14 +101,14 @@ fn shown(samples: &Samples) -> String {
     list.collect::<Vec<_>>().join(", ")
 }
 
-pub async fn arrive_unchanged(testbed: &mut Testbed) {
-    let mut admin = testbed.servers[0].admin().await;
+pub async fn arrive_unchanged(bed: &mut Testbed) {
+    let mut admin = bed.servers[0].admin().await;
     let version: Option<String> = admin.query_first("SELECT @@version").await.unwrap();
     let version = version.unwrap();
     let samples = Samples::of(&version);
     let seed = std::env::var("VT_SEED").map_or(1, |it| it.parse().unwrap());
     let create = ["sample", "copy"].map(|it| format!("CREATE TABLE {it} {}", samples.definition()));
-    each(testbed, &[SESSION, &create[0], &create[1]]).await;
+    each(bed, &[SESSION, &create[0], &create[1]]).await;
     let names = samples.names();
     let assigned: Vec<_> = names
         .iter()
@@ -138,8 +138,8 @@ pub async fn arrive_unchanged(testbed: &mut Testbed) {
     for (round, setting) in SETTINGS.into_iter().enumerate() {
         let rows = samples.rows(seed + round as u64, 8).join(", ");
         let fill = format!("INSERT INTO sample VALUES {rows}");
-        each(testbed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
-        let [mut spread, mut whole] = sessions(testbed, setting).await;
+        each(bed, &["DELETE FROM sample", "DELETE FROM copy", &fill]).await;
+        let [mut spread, mut whole] = sessions(bed, setting).await;
         let sql = &format!(
             "SELECT id, {} FROM sample ORDER BY id LIMIT 1000",
             shown(&samples)
@@ -165,15 +165,15 @@ pub async fn arrive_unchanged(testbed: &mut Testbed) {
             }
             assert_eq!(spread.affected_rows(), whole.affected_rows(), "{what}");
             if !sql.starts_with("DELETE") {
-                assert_samples(testbed, &samples, table, &what).await;
+                assert_samples(bed, &samples, table, &what).await;
             }
         }
     }
-    each(testbed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
 }
 
-pub async fn become_what_their_column_makes_of_them(testbed: &mut Testbed) {
-    each(testbed, &[
+pub async fn become_what_their_column_makes_of_them(bed: &mut Testbed) {
+    each(bed, &[
         "CREATE TABLE sample (id BIGINT PRIMARY KEY, f FLOAT, z INT(5) ZEROFILL, e ENUM('7', '5'), b BLOB, l VARCHAR(9) CHARSET latin1, j JSON, x BIT(8))",
         "CREATE TABLE copy (id BIGINT PRIMARY KEY, f VARCHAR(30), z TEXT, e INT, b INT, l BLOB, j TEXT, x BLOB)",
         "INSERT INTO sample VALUES (1, 0.1, 12, '5', '12', 'é', JSON_ARRAY(1.50), 65), (4, 0.3, 0, '7', '0', '', '1', 66)",
@@ -189,24 +189,24 @@ pub async fn become_what_their_column_makes_of_them(testbed: &mut Testbed) {
         "INSERT INTO copy (id, e) VALUES (@n := @n + 1, 1)",
     ]).await;
     assert_stored(
-        testbed,
+        bed,
         "f, z, e, b, HEX(l), j, x",
         "copy",
         "columns of other types",
     )
     .await;
-    each(testbed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
+    each(bed, &["DROP TABLE sample", "DROP TABLE copy"]).await;
 }
 
-pub async fn are_refused_by_name_where_they_would_change(testbed: &mut Testbed) {
+pub async fn are_refused_by_name_where_they_would_change(bed: &mut Testbed) {
     // A zone whose clocks go back an hour at 1,000,000,000 s.
     let zone = "INSERT INTO mysql.time_zone VALUES (1, 'N'); INSERT INTO mysql.time_zone_name VALUES ('Twice', 1); \
         INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 7200, 1, 'S'), (1, 1, 3600, 0, 'W'); \
         INSERT INTO mysql.time_zone_transition VALUES (1, 1, 0), (1, 1000000000, 1)";
-    for server in &testbed.servers {
+    for server in &bed.servers {
         server.admin().await.query_drop(zone).await.unwrap();
     }
-    each(testbed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
+    each(bed, &[SESSION, "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE, seen TIMESTAMP NULL, doc JSON, b BLOB)"]).await;
     for (column, value, setting) in [
         ("day", "'2020-00-01'", "SET sql_mode = 'NO_ZERO_IN_DATE'"),
         (
@@ -218,7 +218,7 @@ pub async fn are_refused_by_name_where_they_would_change(testbed: &mut Testbed) 
     ] {
         let fill = format!("UPDATE sample SET {column} = {value}");
         each(
-            testbed,
+            bed,
             &[
                 "DELETE FROM sample",
                 "INSERT INTO sample (id, b) VALUES (1, 'a'), (4, 'a')",
@@ -226,7 +226,7 @@ pub async fn are_refused_by_name_where_they_would_change(testbed: &mut Testbed) 
             ],
         )
         .await;
-        let [mut spread, _] = sessions(testbed, setting).await;
+        let [mut spread, _] = sessions(bed, setting).await;
         // The router merges a page sorted by plain columns itself. `id + 0` makes the JSON pass through another server.
         let query = match column {
             "doc" => "SELECT * FROM sample ORDER BY id + 0 LIMIT 5",
@@ -247,31 +247,29 @@ pub async fn are_refused_by_name_where_they_would_change(testbed: &mut Testbed) 
                 "{said}"
             );
         }
-        assert_stored(testbed, "day, seen, doc", "sample", &fill).await;
+        assert_stored(bed, "day, seen, doc", "sample", &fill).await;
         if column == "doc" {
-            testbed
-                .same(&["SELECT id, doc FROM sample ORDER BY id LIMIT 5"])
+            bed.same(&["SELECT id, doc FROM sample ORDER BY id LIMIT 5"])
                 .await;
         }
     }
     each(
-        testbed,
+        bed,
         &[
             "UPDATE sample SET doc = NULL, seen = 0, day = IF(id = 1, '2020-00-01', '0000-00-00')",
             "UPDATE sample SET id = 7 - id ORDER BY id DESC",
         ],
     )
     .await;
-    assert_stored(testbed, "day, seen", "sample", "dates with zeros").await;
-    testbed
-        .same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
+    assert_stored(bed, "day, seen", "sample", "dates with zeros").await;
+    bed.same(&["SELECT * FROM sample ORDER BY id LIMIT 5"])
         .await;
-    each(testbed, &["DROP TABLE sample"]).await;
+    each(bed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn zero_dates_are_found_as_null(testbed: &mut Testbed) {
+pub async fn zero_dates_are_found_as_null(bed: &mut Testbed) {
     each(
-        testbed,
+        bed,
         &[
             SESSION,
             "CREATE TABLE sample (id BIGINT PRIMARY KEY, day DATE NOT NULL, seen DATETIME)",
@@ -279,25 +277,24 @@ pub async fn zero_dates_are_found_as_null(testbed: &mut Testbed) {
         ],
     )
     .await;
-    testbed
-        .same(&[
-            "SELECT id FROM sample WHERE day IS NULL ORDER BY id",
-            "SELECT id FROM sample WHERE (id = 7 OR day IS NULL) AND seen IS NOT NULL ORDER BY id",
-            "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
-        ])
-        .await;
-    each(testbed, &["DROP TABLE sample"]).await;
+    bed.same(&[
+        "SELECT id FROM sample WHERE day IS NULL ORDER BY id",
+        "SELECT id FROM sample WHERE (id = 7 OR day IS NULL) AND seen IS NOT NULL ORDER BY id",
+        "SELECT id FROM sample WHERE seen IS NULL ORDER BY id",
+    ])
+    .await;
+    each(bed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn are_bound_as_at_one_server(testbed: &mut Testbed) {
+pub async fn are_bound_as_at_one_server(bed: &mut Testbed) {
     each(
-        testbed,
+        bed,
         &["CREATE TABLE sample (id BIGINT PRIMARY KEY, b LONGBLOB)"],
     )
     .await;
     let long: Vec<u8> = (0..40_000_000_u32).map(|it| it as u8).collect();
     let mut raw = crate::raw::RawClient::login(
-        testbed.router.handle.local_address().port(),
+        bed.router.handle.local_address().port(),
         crate::raw::NEW,
         "caching_sha2_password",
     );
@@ -311,7 +308,7 @@ pub async fn are_bound_as_at_one_server(testbed: &mut Testbed) {
     }
     let sql = "SELECT CRC32(b) FROM sample WHERE id = 22";
     assert_eq!(
-        number(&mut testbed.spread, sql).await,
+        number(&mut bed.spread, sql).await,
         i64::from(crc32fast::hash(&long))
     );
     // Each quote takes two bytes in SQL text.
@@ -320,17 +317,17 @@ pub async fn are_bound_as_at_one_server(testbed: &mut Testbed) {
         &[&vec![b'\''; 40_000_000]],
     );
     assert_eq!(quotes.error, Some(1153));
-    each(testbed, &["DROP TABLE sample"]).await;
+    each(bed, &["DROP TABLE sample"]).await;
 }
 
-pub async fn ignore_the_select_limit_of_any_session(testbed: &mut Testbed) {
+pub async fn ignore_the_select_limit_of_any_session(bed: &mut Testbed) {
     // The table's metadata is not cached yet, and the first session to use it has an `sql_select_limit`.
     each(
-        testbed,
+        bed,
         &["CREATE TABLE copy (id BIGINT PRIMARY KEY, name VARCHAR(100), amount INT)"],
     )
     .await;
-    let [mut spread, mut whole] = sessions(testbed, "SET sql_select_limit = 1").await;
+    let [mut spread, mut whole] = sessions(bed, "SET sql_select_limit = 1").await;
     for session in [&mut spread, &mut whole] {
         run(session, "INSERT INTO copy SELECT * FROM product").await;
         assert_eq!(session.affected_rows(), 5);
@@ -341,7 +338,7 @@ pub async fn ignore_the_select_limit_of_any_session(testbed: &mut Testbed) {
             .unwrap();
         assert_eq!(rows.len(), 1);
     }
-    each(testbed, &["UPDATE copy SET id = id + 100"]).await;
-    assert_stored(testbed, "name, amount", "copy", "sql_select_limit").await;
-    each(testbed, &["DROP TABLE copy"]).await;
+    each(bed, &["UPDATE copy SET id = id + 100"]).await;
+    assert_stored(bed, "name, amount", "copy", "sql_select_limit").await;
+    each(bed, &["DROP TABLE copy"]).await;
 }

@@ -200,10 +200,12 @@ mod tests {
     #[test]
     fn each_membership_step_brings_the_group_closer_to_its_records() {
         use MemberChange::{AddLearner, AddVoter, Remove};
-        let change = |changes: &[MemberChange]| MembershipStep::Change(changes.to_vec());
+        use MembershipStep::{Change, Forget, HandOver, LeaveJoint, Nothing};
+        let change = |changes: &[MemberChange]| Change(changes.to_vec());
+        let voter = change(&[AddVoter(4)]);
         // records, voters, learners, voters before, progress, step (member 1 leads)
         let cases = [
-            ("1 2 3", "1 2 3", "", "", "1 2 3", MembershipStep::Nothing),
+            ("1 2 3", "1 2 3", "", "", "1 2 3", Nothing),
             (
                 "1 2 3 4",
                 "1 2 3",
@@ -212,17 +214,10 @@ mod tests {
                 "1 2 3",
                 change(&[AddLearner(4)]),
             ),
-            (
-                "1 2 3 4",
-                "1 2 3",
-                "4",
-                "",
-                "1 2 3 4",
-                change(&[AddVoter(4)]),
-            ),
+            ("1 2 3 4", "1 2 3", "4", "", "1 2 3 4", voter.clone()),
             ("1 2 3-", "1 2 3", "", "", "1 2 3", change(&[Remove(3)])),
             ("1 2 3-", "1 2 3", "", "", "1 2 3x", change(&[Remove(3)])),
-            ("1 2 3-", "1 2", "", "", "1 2", MembershipStep::Forget(3)),
+            ("1 2 3-", "1 2", "", "", "1 2", Forget(3)),
             // A replacement is a single joint change, however long the new member takes to catch up.
             ("1 2 3- 4", "1 2 3", "", "", "1 2", change(&[AddLearner(4)])),
             (
@@ -233,34 +228,13 @@ mod tests {
                 "1 2 3x 4",
                 change(&[AddVoter(4), Remove(3)]),
             ),
-            (
-                "1 2 3-",
-                "1 2",
-                "",
-                "1 2 3",
-                "1 2",
-                MembershipStep::LeaveJoint,
-            ),
+            ("1 2 3-", "1 2", "", "1 2 3", "1 2", LeaveJoint),
             // Another leader began to remove this one.
-            (
-                "1- 2 3",
-                "2 3",
-                "",
-                "1 2 3",
-                "1 2 3",
-                MembershipStep::HandOver,
-            ),
-            ("1- 2 3", "2 3", "", "", "1 2 3", MembershipStep::HandOver),
+            ("1- 2 3", "2 3", "", "1 2 3", "1 2 3", HandOver),
+            ("1- 2 3", "2 3", "", "", "1 2 3", HandOver),
             // The leader is removed last.
-            ("1- 2 3", "1 2 3", "", "", "1 2 3", MembershipStep::HandOver),
-            (
-                "1- 2 3 4",
-                "1 2 3",
-                "4",
-                "",
-                "1 2 3 4",
-                change(&[AddVoter(4)]),
-            ),
+            ("1- 2 3", "1 2 3", "", "", "1 2 3", HandOver),
+            ("1- 2 3 4", "1 2 3", "4", "", "1 2 3 4", voter.clone()),
             // A new member is removed again before it has become a voter.
             (
                 "1 2 3 4-",
@@ -270,7 +244,7 @@ mod tests {
                 "1 2 3 4<",
                 change(&[Remove(4)]),
             ),
-            ("", "1 2 3", "", "", "1 2 3", MembershipStep::Nothing),
+            ("", "1 2 3", "", "", "1 2 3", Nothing),
         ];
         for (all, voters, learners, before, heard, expected) in cases {
             let (records, progress) = (records(all), progress(heard));

@@ -232,24 +232,20 @@ fn discovered(situation: &Situation<'_>, previous: &TabletAlias) -> Result<GtidS
         .filter(|report| has_stopped(situation, previous, report) && report.gtid.is_some())
         .collect();
     let intact = stopped.iter().filter(|report| !report.amnesiac).count();
-    let mut sets: Vec<GtidSet> = stopped
-        .iter()
-        .filter_map(|report| {
-            if is_restored {
-                report.gtid.as_ref().map(|gtid| gtid.received.clone())
-            } else {
-                received(situation, report)
-            }
-        })
-        .collect();
-    // One of these tablets was the primary, whose own writes are in its executed set but not in its received set.
-    let unions: Vec<GtidSet> = stopped
-        .iter()
-        .filter_map(|report| report.gtid.as_ref())
-        .filter(|_| is_restored)
-        .map(|gtid| gtid.received.union(&gtid.executed))
-        .collect();
-    sets.extend(unions);
+    let mut sets: Vec<GtidSet> = if is_restored {
+        let positions = || stopped.iter().filter_map(|report| report.gtid.as_ref());
+        // One of these tablets was the primary, whose own writes are in its executed set but not in its received set.
+        let unions = positions().map(|gtid| gtid.received.union(&gtid.executed));
+        positions()
+            .map(|gtid| gtid.received.clone())
+            .chain(unions)
+            .collect()
+    } else {
+        stopped
+            .iter()
+            .filter_map(|report| received(situation, report))
+            .collect()
+    };
     if is_restored && intact < needed {
         return Err(format!(
             "{intact} of {needed} required tablets have stopped replicating with intact data: {}",
