@@ -41,7 +41,6 @@ pub struct TabletConfig {
     pub host: String,
 }
 
-/// The supervised mysqld.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MysqldConfig {
     pub port: u16,

@@ -98,7 +98,6 @@ impl Layout {
         self.data_dir.join("data-given-up")
     }
 
-    /// mysqld's unix socket.
     pub fn socket(&self) -> PathBuf {
         self.data_dir.join("mysqld.sock")
     }
@@ -107,7 +106,6 @@ impl Layout {
         self.data_dir.join("my.cnf")
     }
 
-    /// mysqld's error log.
     pub fn error_log(&self) -> PathBuf {
         self.data_dir.join("mysqld.log")
     }

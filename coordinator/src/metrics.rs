@@ -23,10 +23,8 @@ pub use backups::BackupMetrics;
 pub use failover::FailoverMetrics;
 pub use topology::TopologyMetrics;
 
-/// The content type of the metrics text.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// All metrics of one coordinator.
 pub struct Metrics {
     registry: Registry,
     pub leader: Gauge,

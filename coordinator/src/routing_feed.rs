@@ -94,7 +94,6 @@ impl Full {
 }
 
 impl RoutingFeed {
-    /// The newest routing snapshot.
     pub fn current(&self) -> Option<Arc<RoutingSnapshot>> {
         self.lock().current.clone()
     }

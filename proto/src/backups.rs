@@ -10,7 +10,6 @@ pub const MINUTE_MS: u64 = 60_000;
 pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 pub const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// The state of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BackupState {
     /// The backup is waiting for a tablet, or a tablet is copying the data.
@@ -36,7 +35,6 @@ pub enum RestoreKind {
     ReplicaSet,
 }
 
-/// The state of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RestoreState {
     /// The restore is running, and has not changed any live data yet.

@@ -74,7 +74,6 @@ where
     values.into_iter().enumerate().map(convert).collect()
 }
 
-/// Parses a string field.
 pub fn parse<D>(field: &str, text: &str) -> Result<D, ConvertError>
 where
     D: FromStr,

@@ -98,7 +98,6 @@ impl GtidSet {
             .sum()
     }
 
-    /// The sources that have transactions in the set.
     pub fn sources(&self) -> impl Iterator<Item = &GtidSource> {
         self.sources.keys()
     }

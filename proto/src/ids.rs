@@ -126,7 +126,6 @@ name! {
 /// MySQL's length limit for a user name.
 pub const USER_NAME_LENGTH_MAX: usize = 32;
 
-/// The name with which a user logs in.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserName(String);
 
@@ -173,12 +172,10 @@ pub struct TabletAlias {
 }
 
 impl TabletAlias {
-    /// The alias of tablet `uid` in `cell`.
     pub fn new(cell: CellName, uid: u32) -> Self {
         Self { cell, uid }
     }
 
-    /// The tablet's cell.
     pub fn cell(&self) -> &CellName {
         &self.cell
     }

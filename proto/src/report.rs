@@ -36,7 +36,6 @@ impl std::fmt::Display for MysqldState {
     }
 }
 
-/// The state of a replication thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThreadState {
     Off,
@@ -48,7 +47,6 @@ pub enum ThreadState {
 /// A replica that gets no heartbeat for this long has lost its source. Heartbeats are sent every 200 ms.
 pub const HEARTBEAT_AGE_MS: u64 = 1_000;
 
-/// The replication channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replication {
     pub source: Endpoint,
@@ -63,7 +61,6 @@ pub struct Replication {
     pub source_uuid: Option<String>,
     /// The applier has stopped on an error, and restarting it has not helped. Only replacing the data would.
     pub stuck: bool,
-    /// The error on which the applier has stopped.
     pub applier_error: Option<String>,
 }
 

@@ -103,7 +103,6 @@ pub struct ArchiveReport {
     pub problem: Option<String>,
 }
 
-/// An agent's report on its tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskReports {
     pub revision: u64,

@@ -291,7 +291,6 @@ impl VschemaTable {
     pub const RULES: &str = "rules ";
 }
 
-/// The status of a schema change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaChangeStatus {
     Pending,

@@ -173,7 +173,6 @@ impl FromStr for Rights {
     }
 }
 
-/// The scope of a grant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GrantScope {
     /// All keyspaces, including those created later.
@@ -301,7 +300,6 @@ impl User {
         tables.fold(self.rights_in(keyspace), |all, it| all.with(it.1))
     }
 
-    /// The user's table-level grants in a keyspace.
     pub fn table_grants(&self, keyspace: &str) -> impl Iterator<Item = (&str, Rights)> {
         let all = self.grants.iter();
         all.filter_map(move |(place, rights)| match place {
@@ -326,7 +324,6 @@ impl User {
         self.grants.values().any(|it| it.stream)
     }
 
-    /// The rights that the user has in all keyspaces.
     #[must_use]
     pub fn rights_everywhere(&self) -> Rights {
         let everywhere = self.grants.get(&GrantScope::Everywhere);

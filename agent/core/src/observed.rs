@@ -23,7 +23,6 @@ pub enum Process {
     Up,
 }
 
-/// The replication channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Channel {
     pub source: Endpoint,
@@ -72,7 +71,6 @@ pub enum SchemaChangeState {
     },
 }
 
-/// The schemas of a primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schemas {
     /// The desired schemas that exist.
@@ -147,7 +145,6 @@ pub struct Holders {
 /// Everything that is known about this host at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// The kernel's boot id.
     pub boot_id: String,
     pub process: Process,
     /// Identifies the current run of mysqld, or the last one if it is down.

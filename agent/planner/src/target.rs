@@ -23,7 +23,6 @@ pub enum ShardTarget {
     Whole,
     /// One shard, named by its range, such as `-80`; `0` if it is the only shard.
     Shard(String),
-    /// The shard that owns this keyspace id.
     Id(KeyspaceId),
     /// The shards that make up this range. An empty bound means unbounded.
     Range {

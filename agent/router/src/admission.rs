@@ -29,7 +29,6 @@ impl<'a> Admission<'a> {
         Self { worker, state }
     }
 
-    /// All checks of a COM_QUERY.
     pub fn check_query(&self, analysis: &Analysis, sql: &[u8]) -> Result<(), RouterError> {
         self.check_rights(analysis.needs, &analysis.schemas, sql)?;
         if analysis.traits.contains(Traits::IMPLICIT_COMMIT) {

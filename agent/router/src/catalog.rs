@@ -292,7 +292,6 @@ impl CatalogCache {
         sets.len() - 1
     }
 
-    /// The replica set with that number.
     #[must_use]
     pub fn set(&self, number: usize) -> Option<Rc<ReplicaSetName>> {
         self.sets.borrow().get(number).cloned()
@@ -476,7 +475,6 @@ impl CatalogCache {
     }
 }
 
-/// The keyspaces of one statement.
 pub struct StatementCatalog {
     own: Option<Rc<CachedKeyspace>>,
     named: Vec<Rc<CachedKeyspace>>,

@@ -53,7 +53,6 @@ pub const LOCK_WAIT_TIMEOUT: ErrorCode = 1205;
 const INVALID_XID: ErrorCode = 1398;
 const UNKNOWN_XID: ErrorCode = 1397;
 
-/// An error for the client.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RouterError {
     #[error(
@@ -344,7 +343,6 @@ pub enum RouterError {
     },
 }
 
-/// Errors that a workflow causes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WorkflowError {
     #[error(

@@ -233,7 +233,6 @@ pub(crate) struct Shared {
     session_ended: Notify,
 }
 
-/// Starts routers.
 #[derive(Debug)]
 pub struct Router;
 
@@ -342,7 +341,6 @@ pub struct RouterHandle {
 }
 
 impl RouterHandle {
-    /// The address that the router listens on.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.local_address

@@ -46,7 +46,6 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(5);
 /// Long enough for another session's short statement to end.
 const BRIEF_WAIT: Duration = Duration::from_millis(20);
 
-/// The limits of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PoolLimits {
     /// The most connections per router thread and server.
@@ -83,7 +82,6 @@ pub enum CheckoutError {
     },
 }
 
-/// The pool of one thread.
 #[derive(Debug)]
 pub struct Pool {
     limits: PoolLimits,

@@ -23,7 +23,6 @@ const INFORMATION_SCHEMA: &str = "information_schema";
 /// COLUMN_STATISTICS, TABLESPACES_EXTENSIONS. They avoid `i`, for which MySQL accepts other letters.
 const OF_OTHERS: [&[u8]; 4] = [b"processl", b"nnodb_", b"column_stat", b"tablespaces_exten"];
 
-/// The rights that a statement needs.
 #[must_use]
 pub fn needs(statement: &Statement, sql: &[u8]) -> Needs {
     let traits = statement.traits;

@@ -71,7 +71,6 @@ pub enum End {
     Refused(RouterError),
 }
 
-/// A client's session.
 pub struct Session {
     worker: Rc<Worker>,
     shared: Arc<Shared>,

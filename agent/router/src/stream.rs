@@ -47,7 +47,6 @@ impl From<RouterError> for Stop {
     }
 }
 
-/// The servers of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     pub epoch: Epoch,

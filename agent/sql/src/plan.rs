@@ -64,7 +64,6 @@ pub enum Transaction {
 }
 
 impl Plan {
-    /// The plan of a statement in an unsharded keyspace.
     pub fn unsharded(statement: &Statement) -> Plan {
         if let Some(reason) = unsupported::reason(statement) {
             return Plan::Refuse(reason);

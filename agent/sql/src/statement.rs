@@ -137,7 +137,6 @@ pub enum Scope {
     Global,
     Persist,
     PersistOnly,
-    /// `SET NAMES`
     Names,
     /// `SET CHARACTER SET`
     CharacterSet,
@@ -161,7 +160,6 @@ pub enum Show {
     TableLike,
     Columns,
     Index,
-    /// SHOW CREATE DATABASE
     CreateDatabase,
     /// SHOW CREATE of anything else
     Create,
@@ -169,13 +167,10 @@ pub enum Show {
     Errors,
     Variables,
     Status,
-    /// SHOW [FULL] PROCESSLIST
     Processlist {
         full: bool,
     },
-    /// SHOW VITRAIL QUERIES
     VitrailQueries,
-    /// SHOW VITRAIL SESSIONS
     VitrailSessions,
     /// SHOW GRANTS for the session's own user
     Grants,

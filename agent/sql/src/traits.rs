@@ -27,7 +27,6 @@ traits! {
     READS_USER_VARIABLE = 4 "reads_user_variable",
     /// CREATE or DROP TEMPORARY TABLE
     TEMPORARY_TABLE = 5 "temporary_table",
-    /// GET_LOCK()
     ADVISORY_LOCK = 6 "advisory_lock",
     /// LOCK TABLES, FLUSH TABLES WITH READ LOCK, LOCK INSTANCE
     TABLE_LOCK = 7 "table_lock",
@@ -44,7 +43,6 @@ traits! {
     /// LAST_INSERT_ID(expression)
     SETS_LAST_INSERT_ID = 14 "sets_last_insert_id",
     ROW_COUNT = 15 "row_count",
-    /// FOUND_ROWS()
     FOUND_ROWS = 16 "found_rows",
     /// SHOW WARNINGS, SHOW ERRORS, GET DIAGNOSTICS, @@warning_count, @@error_count
     DIAGNOSTICS = 17 "diagnostics",

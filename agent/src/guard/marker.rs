@@ -18,7 +18,6 @@ pub enum Marker {
 }
 
 impl Marker {
-    /// The path of the marker file.
     pub fn path(self, data_dir: &Path) -> PathBuf {
         data_dir.join(match self {
             Self::Fence => "fence",

@@ -7,11 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Longest line that either side reads.
 pub const LINE_LENGTH_MAX: u64 = 64 * 1024;
 
-/// A request to the guard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
-    /// Returns the current status.
     Status,
     /// Starts mysqld. Does nothing if it is already running.
     Start(StartSpec),

@@ -89,7 +89,6 @@ impl Settings {
         Ok(path)
     }
 
-    /// Returns the contents of my.cnf.
     pub fn render(&self, purpose: Purpose) -> Result<String, MyCnfError> {
         let socket = self.layout.socket();
         if socket.as_os_str().len() > SOCKET_PATH_LENGTH_MAX {

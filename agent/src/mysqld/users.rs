@@ -77,7 +77,6 @@ const UNFINISHED: &str = r#"ATTRIBUTE '{"vitrail": "unfinished"}'"#;
 /// This schema shows the statements and XIDs of all sessions.
 pub const MONITORING_SCHEMA: &str = "performance_schema";
 
-/// The account of one user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
     pub name: String,

@@ -9,7 +9,6 @@ pub const OLDEST: Version = Version {
     patch: 26,
 };
 
-/// The version of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
     pub major: u16,

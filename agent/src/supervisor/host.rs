@@ -145,7 +145,6 @@ fn boot_id() -> io::Result<String> {
     Ok(text.trim().to_owned())
 }
 
-/// The account with which this tablet replicates.
 fn own_account(tablet: &TabletConfig, mysqld: &MysqldConfig) -> String {
     let at = Endpoint {
         host: tablet.host.clone(),
@@ -250,7 +249,6 @@ impl Host {
         }
     }
 
-    /// Returns a receiver for the guard's status updates.
     pub(super) fn guard_events(&self) -> watch::Receiver<Option<Status>> {
         self.guard.clone()
     }

@@ -47,7 +47,6 @@ pub(super) const MESSAGE_LENGTH_MAX: usize = 256 << 20;
 
 /// The receiver of new routing snapshots, which is the router's copy of the topology.
 pub trait Publish: Send + 'static {
-    /// Makes `snapshot` the current one.
     fn publish(&self, snapshot: Arc<RoutingSnapshot>);
 }
 

@@ -8,7 +8,6 @@ use serde::{Serialize, Serializer};
 
 use crate::vindex::Params;
 
-/// The vschema of one keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Keyspace {
     #[serde(skip_serializing_if = "is_default")]

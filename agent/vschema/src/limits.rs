@@ -9,7 +9,6 @@ pub const DEPTH_MAX: usize = 32;
 /// The size limit of one ALTER VSCHEMA statement.
 pub const STATEMENT_BYTES_MAX: usize = 1 << 20;
 
-/// A limit that is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Exceeded {
     #[error(

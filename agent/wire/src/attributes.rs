@@ -70,7 +70,6 @@ pub(crate) fn take_values(
     Ok(found)
 }
 
-/// The length of the NULL bitmap for `count` values.
 #[must_use]
 pub fn null_bitmap_length(count: u16) -> usize {
     usize::from(count).div_ceil(8)

@@ -25,7 +25,6 @@ const CHECKSUM_LENGTH: usize = 4;
 /// Longest event that the walker reads into memory. Those that it reads are a few hundred bytes long.
 pub const READ_LENGTH_MAX: usize = 1 << 20;
 
-/// Types of events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventType(pub u8);
 
@@ -108,7 +107,6 @@ impl EventHeader {
     }
 }
 
-/// The identifier of one transaction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransactionId {
     /// The UUID of the server that assigned the GTID.

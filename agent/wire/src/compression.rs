@@ -9,7 +9,6 @@ use std::io::{Read, Write};
 use crate::packet::HEADER_LENGTH;
 use crate::{Capabilities, Malformed};
 
-/// Length of a frame's header.
 pub const FRAME_HEADER_LENGTH: usize = 7;
 /// The most data that is compressed into one frame. More would only keep the reader waiting.
 const PIECE_LENGTH_MAX: usize = 64 << 10;
@@ -19,7 +18,6 @@ const PACKED_LENGTH_MIN: usize = 50;
 const ZSTD_LEVELS: std::ops::RangeInclusive<u8> = 1..=22;
 const ZSTD_LEVEL_DEFAULT: u8 = 3;
 
-/// The compression algorithm of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     Zlib,
@@ -69,7 +67,6 @@ impl Algorithm {
     }
 }
 
-/// One parsed frame.
 struct Frame<'a> {
     sequence: u8,
     /// The uncompressed length, or zero if the body is not compressed.

@@ -18,7 +18,6 @@ pub enum FrameError {
     OutOfOrder { expected: u8, got: u8 },
 }
 
-/// One packet header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     pub length: usize,
@@ -52,9 +51,7 @@ pub struct Whole {
     pub wire_length: usize,
     /// Bytes of the payload alone.
     pub payload_length: usize,
-    /// Sequence id of its first packet.
     pub first_sequence: u8,
-    /// Sequence id of its last packet.
     pub last_sequence: u8,
 }
 

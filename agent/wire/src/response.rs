@@ -142,7 +142,6 @@ pub fn put_rows_end(
     }
 }
 
-/// An ERR packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErrPacket<'a> {
     pub code: ErrorCode,

@@ -27,7 +27,6 @@ pub enum Answer {
     Single,
     /// Any number of results: QUERY and STMT_EXECUTE.
     Results,
-    /// STMT_PREPARE.
     Prepare,
     /// STMT_FETCH and FIELD_LIST: rows, or packets that look like rows, up to the end marker.
     Rows,

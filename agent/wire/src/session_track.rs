@@ -32,7 +32,6 @@ impl TransactionState {
         matches!(self.0[0], b'T' | b'I')
     }
 
-    /// Are tables locked by LOCK TABLES?
     #[must_use]
     pub fn has_locked_tables(self) -> bool {
         self.0[7] == b'L'

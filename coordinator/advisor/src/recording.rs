@@ -33,7 +33,6 @@ pub struct Group {
     pub examples: Vec<Vec<String>>,
 }
 
-/// Builds a recording.
 #[derive(Debug)]
 pub struct Recorder {
     pub recording: Recording,

@@ -24,7 +24,6 @@ const DATA_PRICE: f64 = 2.0;
 /// The cost of a refused statement or a key that is no longer enforced. It outweighs any gain in load or data.
 pub const REFUSAL_PRICE: f64 = 100.0;
 
-/// A planned statement.
 #[derive(Debug, Clone, Default)]
 pub struct Planned {
     pub reach: Reach,

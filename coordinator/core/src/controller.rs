@@ -85,7 +85,6 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates the core of a follower with this state.
     pub fn new(state: State) -> Self {
         let mut core = Self {
             state: State::default(),
@@ -131,7 +130,6 @@ impl Core {
         }
     }
 
-    /// The replicated state.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -158,7 +156,6 @@ impl Core {
             .map_or(Revision::ZERO, |it| it.version.revision)
     }
 
-    /// Whether this member leads.
     pub fn leading(&self) -> bool {
         self.leading
     }
@@ -173,7 +170,6 @@ impl Core {
         self.refused.get(alias).map(String::as_str)
     }
 
-    /// The desired state of this tablet.
     pub fn desired(&self, alias: &TabletAlias) -> Option<Desired> {
         desired::desired(&self.state, &self.members, alias)
     }

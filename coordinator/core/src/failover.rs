@@ -71,7 +71,6 @@ pub struct Situation<'a> {
 }
 
 impl<'a> Situation<'a> {
-    /// The replica set's record.
     pub fn record(&self) -> &'a ReplicaSet {
         &self.set.value
     }

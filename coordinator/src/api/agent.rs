@@ -54,7 +54,6 @@ impl AgentUplink for AgentServices {
     }
 }
 
-/// One agent's stream.
 struct Link {
     service: AgentServices,
     status: watch::Receiver<NodeStatus>,
@@ -226,7 +225,6 @@ impl Link {
     }
 }
 
-/// A message from an agent.
 enum AgentEvent {
     Report(Box<Report>),
     Answer(Box<AgentAnswer>),

@@ -65,7 +65,6 @@ impl RouterLink for AgentServices {
     }
 }
 
-/// One router's stream.
 struct Link {
     service: AgentServices,
     status: watch::Receiver<NodeStatus>,

@@ -202,7 +202,6 @@ impl Survey {
     }
 }
 
-/// Merges the answers of all routers.
 fn merged(answers: AgentAnswers) -> ActivityView {
     let mut view = ActivityView {
         silent: answers.silent,

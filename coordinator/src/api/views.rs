@@ -139,7 +139,6 @@ pub fn events(state: &State, request: &wire::ListEventsRequest) -> wire::ListEve
     wire::ListEventsResponse { events, oldest }
 }
 
-/// The vschema of a keyspace.
 pub fn vschema(state: &State, keyspace: &KeyspaceName) -> wire::Vschema {
     let tables = state
         .vschema_tables
@@ -154,7 +153,6 @@ pub fn vschema(state: &State, keyspace: &KeyspaceName) -> wire::Vschema {
     }
 }
 
-/// The routing rules of all keyspaces.
 pub fn routing_rules(state: &State) -> wire::RoutingRules {
     let rules = vschema::rules(state).into_iter();
     let rules = rules.map(|rule| wire::RoutingRule {

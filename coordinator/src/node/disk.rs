@@ -58,7 +58,6 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Starts the thread.
     pub(crate) fn start(
         storage: Box<dyn Storage>,
         metrics: Arc<Metrics>,

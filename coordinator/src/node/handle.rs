@@ -317,12 +317,10 @@ impl Handle {
         drop(self.requests.send(Request::StreamEnded(alias)).await);
     }
 
-    /// Watches this member's status.
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.status.clone()
     }
 
-    /// Watches whether the disk has space.
     pub fn space(&self) -> watch::Receiver<Space> {
         self.space.clone()
     }

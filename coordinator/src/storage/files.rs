@@ -21,7 +21,6 @@ pub(super) trait Folder: Send {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A file in a [`Folder`].
 pub(super) trait LogFile: Send {
     fn read(&self) -> io::Result<Vec<u8>>;
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
@@ -29,7 +28,6 @@ pub(super) trait LogFile: Send {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A folder of the real file system.
 pub(super) struct RealFolder(pub(super) PathBuf);
 
 impl Folder for RealFolder {

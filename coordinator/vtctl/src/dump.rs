@@ -53,7 +53,6 @@ pub enum Item {
     Remark(Severity, String),
 }
 
-/// Rows of one table.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Rows {
     pub table: String,

@@ -13,7 +13,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The exit code of the process.
     pub fn exit_code(self) -> u8 {
         match self {
             Kind::Failed => 1,

@@ -32,7 +32,6 @@ pub async fn fetch_sets(client: &mut Client, name: &str) -> Result<Vec<ReplicaSe
         .collect())
 }
 
-/// The replica set of that name.
 pub async fn fetch_set(client: &mut Client, name: &str) -> Result<ReplicaSet, Failure> {
     let sets = fetch_sets(client, name).await?;
     sets.into_iter()

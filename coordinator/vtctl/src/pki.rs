@@ -48,7 +48,6 @@ pub struct Request {
 }
 
 impl Request {
-    /// Validates the request.
     pub fn check(&self) -> Result<(), Failure> {
         let refuse = |what: String, next: &str| Err(Failure::new(Kind::Usage, what).next(next));
         let good = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);

@@ -55,7 +55,6 @@ impl Progress {
         work.await
     }
 
-    /// Updates the progress text.
     pub fn step(&mut self, text: &str) {
         if self.last == text || Instant::now() < self.speaks_at {
             return;

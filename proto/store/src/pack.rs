@@ -198,7 +198,6 @@ impl Packer {
     }
 }
 
-/// A pack in memory.
 pub struct Pack {
     seal: Seal,
     lines: Vec<(Hash, usize)>,

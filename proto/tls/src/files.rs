@@ -86,7 +86,6 @@ impl TlsFiles {
         self.build(self.read()?)
     }
 
-    /// Reads the current contents of the files.
     pub fn read(&self) -> Result<Contents, TlsError> {
         check_key_permissions(&self.key)?;
         Ok(Contents {

@@ -18,7 +18,6 @@ pub struct TlsMetrics {
 }
 
 impl TlsMetrics {
-    /// Adds the metrics to a registry.
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "connections",

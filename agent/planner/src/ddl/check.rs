@@ -18,11 +18,9 @@ pub struct TableFacts {
     pub name: Vec<u8>,
     /// Empty if the table does not exist.
     pub columns: Vec<Column>,
-    /// The table's default collation.
     pub collation: String,
     /// The indexes of the shards in which the table has rows.
     pub filled_shards: Vec<usize>,
-    /// The bodies of the table's triggers.
     pub triggers: Vec<Vec<u8>>,
     pub cascades: Vec<Cascade>,
 }

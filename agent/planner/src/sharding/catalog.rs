@@ -22,7 +22,6 @@ use crate::target::Target;
 /// The location of one shard: its schema and its replica set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shard {
-    /// The shard's schema on its server.
     pub schema: String,
     /// The number of the shard's replica set. Shards with the same number share a server.
     pub set: usize,

@@ -192,7 +192,6 @@ impl Statement<'_> {
         )
     }
 
-    /// The text of a node.
     pub fn text(&self, node: NodeId) -> &[u8] {
         self.tree.span(node).of(self.sql)
     }

@@ -25,7 +25,6 @@ use crate::pool::place::ServerPlace;
 use crate::pool::prepared::{Content, InUse};
 use crate::state::{Prepared, State};
 
-/// The outcome of one attempt.
 #[derive(Debug)]
 pub enum Attempt {
     Answered(Summary),
@@ -44,7 +43,6 @@ pub enum Attempt {
 pub enum Obstacle {
     /// The connection broke before everything was sent.
     Broken,
-    /// The server is read-only.
     ReadOnly,
     /// The server no longer knows the prepared statement.
     UnknownStatement,

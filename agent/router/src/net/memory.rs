@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The bytes per session that are not charged, so that most commands never touch the budget.
 pub const FREE: usize = 64 << 10;
 
-/// The budget of one router.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,

@@ -56,9 +56,7 @@ pub fn give_back(mut buffer: Vec<u8>) {
 #[derive(Debug)]
 pub enum Socket {
     Plain(TcpStream),
-    /// TLS with a client.
     Tls(Box<server::TlsStream<TcpStream>>),
-    /// TLS from the router to a server.
     TlsToServer(Box<client::TlsStream<TcpStream>>),
     /// Protocol compression on top of one of the other variants.
     Packed(Box<Packed>),
@@ -254,7 +252,6 @@ impl Channel {
         self.was_filled = false;
     }
 
-    /// Whether the connection is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.socket.is_encrypted()
     }

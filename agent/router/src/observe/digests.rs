@@ -56,7 +56,6 @@ pub struct Name {
     pub text: Vec<u8>,
 }
 
-/// One digest with its statistics.
 #[derive(Debug, Clone)]
 struct Digest {
     name: Name,

@@ -87,7 +87,6 @@ pub struct CommitLabels {
     pub outcome: CommitOutcome,
 }
 
-/// State of pooled connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 #[expect(non_camel_case_types, reason = "the names are label values")]
 pub enum PoolState {

@@ -104,7 +104,6 @@ pub struct KeptFor {
 }
 
 impl KeptFor {
-    /// The reasons as text.
     pub fn reasons(self) -> impl Iterator<Item = &'static str> {
         let reasons = [
             (self.transaction, "an open transaction"),

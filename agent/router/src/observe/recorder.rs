@@ -43,7 +43,6 @@ struct Entry {
     buffer: Buffer,
 }
 
-/// All recorders of a router.
 #[derive(Debug, Default)]
 pub struct Recorders {
     count: AtomicUsize,

@@ -20,7 +20,6 @@ const COMMAND_LENGTH_MAX: usize = 512 << 10;
 /// The length of the version prefix before the ids in a `traceparent`.
 const VERSION_LENGTH: usize = 3;
 
-/// The tracing settings.
 #[derive(Debug, Clone)]
 pub struct Tracing {
     pub outlet: Outlet,

@@ -14,7 +14,6 @@ const SLOW_LINES_MAX: u32 = 10;
 const SAMPLE_LINES_MAX: u32 = 100;
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Which statements to log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogFilter {
     /// The threshold for slow statements. `None` disables their logging.
@@ -30,7 +29,6 @@ pub enum LogReason {
     Sample { left_out: u64 },
 }
 
-/// The log of one thread.
 #[derive(Debug)]
 pub struct StatementLog {
     wanted: LogFilter,

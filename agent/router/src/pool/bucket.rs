@@ -130,7 +130,6 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Waits for its turn.
     pub async fn turn(&mut self) {
         // The sender stays in the queue until it sends, so this cannot fail.
         let _ = (&mut self.told).await;

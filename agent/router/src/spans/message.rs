@@ -33,7 +33,6 @@ const SAMPLED: u32 = 1;
 const KNOWS_REMOTE: u32 = 0x100;
 const IS_REMOTE: u32 = 0x200;
 
-/// The message that carries `spans`.
 pub fn request(instance: &str, spans: &[Span]) -> ExportTraceServiceRequest {
     let resource = Resource {
         attributes: vec![

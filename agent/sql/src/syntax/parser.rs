@@ -73,7 +73,6 @@ impl<'a> Parser<'a> {
         Ok(self.nodes.push(kind, start, end, children))
     }
 
-    /// Creates a node with one child.
     pub fn wrap(&mut self, kind: NodeKind, start: u32, child: NodeId) -> Parsed {
         let children = self.nodes.siblings(&[child]);
         self.finish(kind, start, children)

@@ -65,7 +65,6 @@ impl Parser<'_> {
         Ok(tables[0])
     }
 
-    /// Joins the last two tables.
     fn join_last(
         &mut self,
         tables: &mut Vec<NodeId>,

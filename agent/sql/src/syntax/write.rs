@@ -10,7 +10,6 @@ use super::word::{Use, Word};
 use crate::token::TokenKind;
 
 impl Parser<'_> {
-    /// Parses a whole statement.
     pub fn statement(&mut self) -> Parsed {
         let start = self.cursor.here();
         let with = self.with()?;

@@ -134,7 +134,6 @@ pub enum Destination {
 }
 
 impl Destination {
-    /// The range of all ids with this prefix.
     pub fn of_prefix(prefix: &[u8]) -> Self {
         let from = KeyspaceId::from(prefix);
         let to = from.after_prefix();

@@ -21,7 +21,6 @@ enum Size {
     Prefixed(usize),
 }
 
-/// A TABLE_MAP event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableMap {
     pub id: u64,

@@ -17,7 +17,6 @@ const FIRST_MEMBERS: [usize; 3] = [1, 3, 5];
 /// A coordinator's identity, according to its configuration and its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// The cluster's name.
     pub cluster: String,
     pub member_id: u64,
     pub directory_id: String,

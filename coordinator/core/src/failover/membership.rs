@@ -95,7 +95,6 @@ pub fn register(state: &State, health: &Health, now: Now, report: &Report) -> Re
     }
 }
 
-/// Builds an audit event about a tablet.
 pub fn event(now: Now, alias: &TabletAlias, kind: EventKind, message: String) -> AuditEvent {
     AuditEvent {
         time_unix_ms: now.unix_ms,

@@ -5,7 +5,6 @@ use vt_proto::epoch::Revision;
 use super::refused;
 use crate::log::{apply::remembered, command::Command, refusal::Refusal, state::State};
 
-/// One attempt of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
     pub request_id: String,

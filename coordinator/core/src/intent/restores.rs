@@ -25,7 +25,6 @@ use crate::{
     workflow::history::{self, Layout, Switched},
 };
 
-/// What is to be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     Side(SideCopy),

@@ -27,7 +27,6 @@ use crate::{
 /// The maximum number of routing rules in the whole cluster. Each router gets them all.
 const RULES_MAX: usize = 10_000;
 
-/// Replaces all routing rules.
 pub fn apply_routing_rules(
     state: &State,
     rules: &[wire::RoutingRule],

@@ -14,7 +14,6 @@
 //! Until the format rises, an upgrade can be rolled back. After that, an older member refuses to
 //! start and names the version that it needs.
 
-/// The first format.
 pub const FIRST: u32 = 1;
 /// Adds coordinator records, more stored request ids, a byte limit for events, and a tablet's reference to its cell.
 pub const COORDINATORS: u32 = 2;

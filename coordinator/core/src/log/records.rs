@@ -181,14 +181,12 @@ macro_rules! define_records {
             }
         }
 
-        /// Names one record.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum RecordKey {
             $($kind($($type),+),)+
         }
 
         impl RecordKey {
-            /// The kind of the record.
             pub fn kind(&self) -> RecordKind {
                 match self {
                     $(RecordKey::$kind(..) => RecordKind::$kind,)+
@@ -234,7 +232,6 @@ macro_rules! define_records {
             }
         }
 
-        /// The content of one record.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[allow(clippy::large_enum_variant, reason = "values only pass through: a state keeps each kind in its own table")]
         pub enum RecordValue {

@@ -96,7 +96,6 @@ macro_rules! define_state {
                 }
             }
 
-            /// A copy of a record.
             pub fn value_of(&self, key: &RecordKey) -> Option<RecordValue> {
                 match key {
                     $(RecordKey::$kind($($part),+) => {

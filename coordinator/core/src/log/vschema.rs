@@ -33,7 +33,6 @@ pub fn rules_of<'a>(state: &'a State, keyspace: &KeyspaceName) -> Option<&'a str
     Some(&record.value.spec_json)
 }
 
-/// The routing rules of all keyspaces.
 pub fn rules(state: &State) -> Vec<RoutingRule> {
     let names = state.keyspaces.keys();
     let kept = names.filter_map(|name| Vschema::parse(rules_of(state, name)?).ok());

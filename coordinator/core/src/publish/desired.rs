@@ -62,7 +62,6 @@ pub fn desired(state: &State, members: &SetMembers, alias: &TabletAlias) -> Opti
     })
 }
 
-/// The account with which a tablet replicates.
 fn account(state: &State, alias: &TabletAlias) -> Option<String> {
     let tablet = &state.tablets.get(alias)?.value;
     Some(replication_user(alias, &tablet.mysql))

@@ -19,7 +19,6 @@ use super::{
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// One file of a dump.
 #[derive(Debug)]
 pub struct Part {
     pub path: PathBuf,

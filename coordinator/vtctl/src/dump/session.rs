@@ -137,7 +137,6 @@ impl Settings {
         options.with_sql_mode(self.sql_mode.as_deref().unwrap_or_default().as_bytes())
     }
 
-    /// The statements that apply these settings to a session.
     pub fn statements(&self) -> [String; 2] {
         let value = |text: Option<&str>| text.map_or("DEFAULT".to_owned(), |it| format!("'{it}'"));
         let zone = value(Some(self.time_zone.as_str()).filter(|it| !it.is_empty()));

@@ -128,7 +128,6 @@ pub struct Cluster {
     pub settings: Settings,
 }
 
-/// One process of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub name: String,
@@ -316,7 +315,6 @@ impl Cluster {
         self.coordinators().chain(self.agents()).collect()
     }
 
-    /// The port of the first router.
     pub fn router_port(&self) -> u16 {
         self.settings.base_port + 306
     }
@@ -334,7 +332,6 @@ impl Cluster {
         self.dir.join("data").join(name)
     }
 
-    /// The data directory of this member.
     pub fn member_data_dir(&self, member: &Member) -> PathBuf {
         match &member.kind {
             MemberKind::Coordinator { .. } => self.data_dir(&member.name),

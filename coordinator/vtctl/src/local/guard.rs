@@ -18,7 +18,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a response from the guard.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
-/// The status of a guard and its mysqld.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuardStatus {
     pub guard: Option<ProcessId>,

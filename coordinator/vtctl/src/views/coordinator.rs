@@ -63,7 +63,6 @@ impl Group {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// Formats the group as text.
     pub fn text(&self) -> String {
         let items = [
             ("cluster", self.cluster_id.clone()),
@@ -196,7 +195,6 @@ impl Statuses {
         }
     }
 
-    /// Formats the statuses as text.
     pub fn text(&self) -> String {
         let mib = |bytes: u64| format!("{}.{} MiB", bytes >> 20, ((bytes & 0xf_ffff) * 10) >> 20);
         let rows = self.members.iter().map(|it| {

@@ -64,7 +64,6 @@ pub fn summary(users: &[User]) -> String {
     )
 }
 
-/// Formats all details of one user.
 pub fn details(user: &User) -> String {
     list(&[
         ("user", user.name.clone()),

@@ -315,7 +315,6 @@ impl<'s, 'a> Change<'s, 'a> {
         .concat()
     }
 
-    /// The row's current keyspace id.
     pub fn id(&self, row: &MatchedRow<'_>) -> Result<KeyspaceId, Refusal> {
         self.id_with(|column| {
             let mut identity = self.identity.iter();

@@ -53,7 +53,6 @@ impl<'s, 'a> Insert<'s, 'a> {
         }
     }
 
-    /// The query of an INSERT .. SELECT.
     pub fn query(&self) -> Option<NodeId> {
         let tree = self.statement.tree;
         tree.child(tree.root(), |it| it == NodeKind::Query)

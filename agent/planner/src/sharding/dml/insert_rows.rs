@@ -37,7 +37,6 @@ pub struct Row {
     pub values: Vec<NodeId>,
 }
 
-/// A row's value for one column.
 #[derive(Clone, Copy)]
 pub enum Value<'a> {
     Given(NodeId),

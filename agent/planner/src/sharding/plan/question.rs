@@ -80,7 +80,6 @@ impl Question {
     }
 }
 
-/// The answers for one statement, by their questions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Answers {
     /// Sorted by subject. A question such as `SELECT UUID()` has an answer for each time that it was asked.

@@ -14,7 +14,6 @@ use crate::sharding::sql::clauses::only_block;
 use crate::sharding::sql::select_item::value_of;
 use crate::sharding::table::RoutedTable;
 
-/// A column of a stored or derived table.
 #[derive(Debug, Clone)]
 pub struct TableColumn {
     pub table: TableId,

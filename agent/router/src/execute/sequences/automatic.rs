@@ -20,7 +20,6 @@ pub const COUNTER_TABLE: &[u8] = vt_planner::sharding::COUNTER_TABLE.as_bytes();
 /// Returned to [`CounterRow::raise`] instead of the next id during a lease. A real next id is at least 2 there.
 const IS_LEASED: u64 = 1;
 
-/// The counter of one table.
 pub struct CounterRow<'a> {
     account: OwnAccount<'a>,
     sequence: Sequence,

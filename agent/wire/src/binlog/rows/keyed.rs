@@ -24,7 +24,6 @@ pub struct KeyedTable {
 /// The stored values in a row image, by column number. `binlog_row_image` may omit some columns.
 pub type Row<'a> = BTreeMap<usize, Option<&'a [u8]>>;
 
-/// The change of one row.
 #[derive(Debug)]
 pub struct Change<'a> {
     pub old: Option<Row<'a>>,

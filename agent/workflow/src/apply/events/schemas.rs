@@ -31,7 +31,6 @@ impl Session {
         Ok(self.column(&sql).await?.into_iter().map(table).collect())
     }
 
-    /// Lists the tables of this schema that move.
     pub async fn moving_tables(&mut self, job: &Job, schema: &str) -> Result<Vec<Table>> {
         let mut tables = self.all_tables(schema).await?;
         tables.retain(|it| job.tables().is_none_or(|names| names.contains(&it.name)));

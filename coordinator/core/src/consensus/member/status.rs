@@ -45,7 +45,6 @@ pub struct NodeStatus {
     pub snapshot_index: u64,
     pub log_start: u64,
     pub log_bytes: u64,
-    /// This member's disk is full.
     pub disk_full: bool,
     /// A write to this member's disk has been pending for too long.
     pub disk_stalled: bool,

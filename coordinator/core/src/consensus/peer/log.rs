@@ -77,7 +77,6 @@ impl MemoryLog {
         self.start.index + self.entries.len() as u64
     }
 
-    /// The position of an index in `entries`.
     fn position(&self, index: u64) -> usize {
         usize::try_from(index - self.start.index - 1).unwrap_or(usize::MAX)
     }

@@ -28,7 +28,6 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 const TRANSFER_PAUSE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The requested membership change.
 #[derive(Debug, Default)]
 struct MembershipChange {
     joins: Option<u64>,

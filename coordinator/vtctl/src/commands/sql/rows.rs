@@ -8,7 +8,6 @@ use crate::output;
 /// The most rows in a result. Larger results need a regular MySQL client.
 const ROWS_MAX: usize = 100_000;
 
-/// The answer to one statement.
 #[derive(Debug, Serialize)]
 pub struct StatementResult {
     pub statement: String,

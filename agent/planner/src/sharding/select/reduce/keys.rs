@@ -27,7 +27,6 @@ pub const SQL_BYTES_MAX: usize = 4 << 20;
 /// A row of a probe: see [`Probe`].
 pub type Row = Vec<Vec<u8>>;
 
-/// The rows that a probe has found.
 pub struct ProbedRows<'a> {
     pub columns: Vec<&'a Column>,
     pub rows: Vec<&'a Row>,
