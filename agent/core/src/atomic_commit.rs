@@ -101,7 +101,7 @@ pub fn protocol(participants: &[Participant], must_be_atomic: bool) -> Protocol 
 
 /// What a router knows of a transaction after a step has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CommitOutcome {
+pub enum FailureOutcome {
     /// The transaction can never commit, so the router may roll back its prepared branches.
     RolledBack,
     /// The router must leave the prepared branches to the agents.
@@ -111,11 +111,11 @@ pub enum CommitOutcome {
 }
 
 /// The transaction's outcome after `action` failed. `may_have_run` is true unless the statement certainly did not run.
-pub fn after_failure(action: Action, may_have_run: bool) -> CommitOutcome {
+pub fn after_failure(action: Action, may_have_run: bool) -> FailureOutcome {
     match action {
-        Action::Finish => CommitOutcome::Committed,
-        Action::Decide if may_have_run => CommitOutcome::Unknown,
-        _ => CommitOutcome::RolledBack,
+        Action::Finish => FailureOutcome::Committed,
+        Action::Decide if may_have_run => FailureOutcome::Unknown,
+        _ => FailureOutcome::RolledBack,
     }
 }
 

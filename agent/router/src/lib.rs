@@ -381,11 +381,6 @@ impl RouterHandle {
         self.shared.pulses.clone()
     }
 
-    /// Replaces the users. This applies to new connections.
-    pub fn set_users(&self, users: Vec<User>) {
-        self.shared.directory.replace(users);
-    }
-
     fn enter(&self, phase: Phase) {
         self.shared.phase.send_replace(phase);
         self.shared.processlist.wake_all();

@@ -16,7 +16,9 @@ pub enum Request {
     /// SIGKILL mysqld.
     Kill,
     /// Sends mysqld SIGTERM, then SIGKILL after the timeout; SIGKILL at once if the `primary-open` marker exists.
-    Stop { timeout_ms: u64 },
+    Stop {
+        timeout_ms: u64,
+    },
     /// Push the status now and at each start and exit, on this connection, until it is closed.
     Subscribe,
 }

@@ -38,7 +38,6 @@ pub const OPTION_PREVENTS_STATEMENT: ErrorCode = 1290;
 pub const UNSUPPORTED_PREPARED: ErrorCode = 1295;
 pub const NO_OPEN_CURSOR: ErrorCode = 1421;
 pub const BINLOG_LOGGING_IMPOSSIBLE: ErrorCode = 1598;
-pub const NEED_REPREPARE: ErrorCode = 1615;
 pub const READ_ONLY_MODE: ErrorCode = 1836;
 pub const ROUTINE_ACCESS_DENIED: ErrorCode = 1370;
 pub const MALFORMED_PACKET: ErrorCode = 1835;
@@ -46,7 +45,6 @@ pub const QUERY_TIMEOUT: ErrorCode = 3024;
 pub const OFFLINE_MODE: ErrorCode = 3032;
 pub const ACCOUNT_LOCKED: ErrorCode = 3118;
 pub const SECURE_TRANSPORT_REQUIRED: ErrorCode = 3159;
-pub const CLIENT_LOCAL_FILES_DISABLED: ErrorCode = 2068;
 
 /// SQLSTATE that the server gives to `code`; `HY000` for all that have none of their own.
 #[must_use]

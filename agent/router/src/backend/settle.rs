@@ -31,17 +31,19 @@ pub fn survive_loss(
         state.pins.cursors.clear();
         state.pins.xa = Xa::None;
         let set = replica_set.clone();
-        let (broken, error) = match may_be_committed {
-            // A client that sends ROLLBACK is only told that the transaction is lost, not that its outcome is unknown.
-            true if request.ends_transaction != Some(TransactionEnd::Rollback) => (
-                Broken::Unknown { replica_set: set },
-                RouterError::TransactionUnknown { replica_set },
-            ),
-            _ => (
-                Broken::Replaced { replica_set: set },
-                RouterError::TransactionLost { replica_set },
-            ),
-        };
+        // A client that sends ROLLBACK is only told that the transaction is lost, not that its outcome is unknown.
+        let (broken, error) =
+            if may_be_committed && request.ends_transaction != Some(TransactionEnd::Rollback) {
+                (
+                    Broken::Unknown { replica_set: set },
+                    RouterError::TransactionUnknown { replica_set },
+                )
+            } else {
+                (
+                    Broken::Replaced { replica_set: set },
+                    RouterError::TransactionLost { replica_set },
+                )
+            };
         // COMMIT and ROLLBACK clear the error. After AND CHAIN it stays: the client expects a new transaction.
         if let None | Some(TransactionEnd::RollbackAndChain) = request.ends_transaction {
             state.broken = Some(broken);

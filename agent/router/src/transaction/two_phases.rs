@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use vt_agent_core::atomic_commit::{Action, CLEANING_MS, CommitOutcome, Round, after_failure};
+use vt_agent_core::atomic_commit::{Action, CLEANING_MS, FailureOutcome, Round, after_failure};
 use vt_proto::atomic_commit::{CommitId, GATE, SCHEMA, Xid};
 use vt_proto::ids::ReplicaSetName;
 use vt_sql::Traits;
@@ -62,7 +62,7 @@ impl Transaction {
             };
             let may_have_run = !matches!(error, RouterError::TransactionLost { .. });
             match after_failure(action, may_have_run) {
-                CommitOutcome::Committed => {
+                FailureOutcome::Committed => {
                     worker.metrics.count_commit(CommitOutcome::unknown);
                     self.release_others(worker);
                     // COMMIT AND CHAIN has begun another transaction.
@@ -77,7 +77,7 @@ impl Transaction {
                         other => other,
                     });
                 }
-                CommitOutcome::RolledBack => {
+                FailureOutcome::RolledBack => {
                     worker.metrics.count_commit(CommitOutcome::rolled_back);
                     self.roll_back_branches(worker, own).await;
                     return Err(match error {
@@ -85,7 +85,7 @@ impl Transaction {
                         other => CommitError::RolledBack(other.to_string()).into(),
                     });
                 }
-                CommitOutcome::Unknown => {
+                FailureOutcome::Unknown => {
                     worker.metrics.count_commit(CommitOutcome::unknown);
                     tracing::warn!(id = %plan.id, %error, "the outcome of an atomic commit is unknown; the agents will end its branches");
                     self.release_others(worker);

@@ -86,7 +86,7 @@ fn move_tables(named: &Named<MoveTables>) -> Words {
                 named.target()?,
                 "--all",
             ];
-            if all_tables {
+            if *all_tables {
                 named.start(&words, exclude_tables.clone())
             } else {
                 named.start(

@@ -241,9 +241,12 @@ impl Table {
 
     /// Generates a row for the VALUES list of an INSERT.
     pub fn row(&self, dice: &mut Dice) -> String {
-        let values = self.columns.iter().map(|it| match it.is_nullable {
-            true if dice.chance(20) => "NULL",
-            _ => it.value(dice),
+        let values = self.columns.iter().map(|it| {
+            if it.is_nullable && dice.chance(20) {
+                "NULL"
+            } else {
+                it.value(dice)
+            }
         });
         format!("({})", values.collect::<Vec<_>>().join(", "))
     }

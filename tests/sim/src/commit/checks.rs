@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
-use vt_agent_core::atomic_commit::CommitOutcome;
+use vt_agent_core::atomic_commit::FailureOutcome;
 use vt_coordinator_core::backup::whole_commits::{Cut, Log, MARGIN_US, Mark, XaStep, cuts};
 use vt_proto::atomic_commit::CommitId;
 
@@ -40,9 +40,9 @@ pub fn at_end(shared: &mut Shared, transfers: &[Transfer]) -> Result<(), Violati
     for transfer in transfers {
         let is_there = contents[&transfer.writers[0]].contains(&transfer.id);
         let wrong = if is_there {
-            CommitOutcome::RolledBack
+            FailureOutcome::RolledBack
         } else {
-            CommitOutcome::Committed
+            FailureOutcome::Committed
         };
         if transfer.told == Some(wrong) {
             return Err(format!(

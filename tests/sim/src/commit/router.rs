@@ -2,7 +2,7 @@
 
 use rand::{RngExt, seq::SliceRandom};
 use vt_agent_core::atomic_commit::{
-    Action, CommitOutcome, Participant, Protocol, Round, after_failure, protocol,
+    Action, FailureOutcome, Participant, Protocol, Round, after_failure, protocol,
 };
 use vt_proto::{atomic_commit::CommitId, ids::ReplicaSetName};
 
@@ -15,13 +15,13 @@ pub struct Transfer {
     pub id: CommitId,
     pub writers: Vec<usize>,
     /// The outcome that the client received. `None`: the commit is in progress.
-    pub told: Option<CommitOutcome>,
+    pub told: Option<FailureOutcome>,
     places: Vec<SetEpoch>,
     rounds: Vec<Round>,
     prepared_at: Vec<ReplicaSetName>,
     /// The steps of this round that have not ended.
     running: Vec<(usize, Action, Option<Pending>)>,
-    failure: Option<CommitOutcome>,
+    failure: Option<FailureOutcome>,
 }
 
 impl Transfer {
@@ -59,7 +59,7 @@ impl Transfer {
         if self.running.is_empty() {
             match (self.failure, self.rounds.pop()) {
                 (Some(outcome), _) => self.end(outcome, shared),
-                (None, None) => self.end(CommitOutcome::Committed, shared),
+                (None, None) => self.end(FailureOutcome::Committed, shared),
                 (None, Some(round)) => {
                     self.running = round.iter().map(|it| (it.0, it.1, None)).collect()
                 }
@@ -110,17 +110,17 @@ impl Transfer {
     }
 
     /// Ends the transfer. Also called when the router dies, which the client sees as [`Outcome::Unknown`].
-    pub fn end(&mut self, outcome: CommitOutcome, shared: &mut Shared) {
+    pub fn end(&mut self, outcome: FailureOutcome, shared: &mut Shared) {
         shared.note(|| format!("the client of {:?} hears {outcome:?}", self.id));
         for place in &self.places {
             let server = shared.at(*place);
-            if outcome == CommitOutcome::RolledBack && !server.is_down && server.can_end(self.id) {
+            if outcome == FailureOutcome::RolledBack && !server.is_down && server.can_end(self.id) {
                 shared.write(*place, Entry::End(self.id, self.places[0].0, false));
             }
             shared.at(*place).disconnect(self.id);
         }
-        shared.seen.committed += usize::from(outcome == CommitOutcome::Committed);
-        shared.seen.unknown += usize::from(outcome == CommitOutcome::Unknown);
+        shared.seen.committed += usize::from(outcome == FailureOutcome::Committed);
+        shared.seen.unknown += usize::from(outcome == FailureOutcome::Unknown);
         self.told = Some(outcome);
     }
 }

@@ -1,7 +1,7 @@
 //! Generates the faults of a seed, and steps the actors one after another.
 
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
-use vt_agent_core::atomic_commit::CommitOutcome as Told;
+use vt_agent_core::atomic_commit::FailureOutcome as Told;
 use vt_proto::atomic_commit::CommitId;
 
 use super::{

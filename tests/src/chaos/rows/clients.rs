@@ -9,7 +9,7 @@ use crate::chaos::{
     row::{Row, row},
     step::{
         Load::Commits,
-        Step::{
+        ScenarioStep::{
             Begin, BeginSwitchover, CommitPrepared, CutData, HealNetwork, HoldAsClient, Load,
             Moves, Pause, Prepare, RefuseSchema, Signal, SlowDown, Sql, Swept, Told, Writes,
         },

@@ -6,7 +6,7 @@ use crate::chaos::{
     host::Program::{Coordinator, Mysqld},
     row::{Row, UNNOTICED_MS, row},
     step::{
-        Step::{
+        ScenarioStep::{
             FillCoordinator, FreezeCoordinator, Hold, Moves, NoWrites, Pause, Refused, Signal, Sql,
             Start, Swept, Switchover, Told, Writes,
         },

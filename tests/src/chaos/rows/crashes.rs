@@ -6,7 +6,7 @@ use crate::chaos::{
     host::Program::{Agent, Guard, Mysqld},
     row::{Row, row},
     step::{
-        Step::{
+        ScenarioStep::{
             Blocked, Cut, HealNetwork, Isolate, LosePower, Moves, NoWrites, Pause, Repeat, Signal,
             Sql, Start, Swept, Switchover, Told, Writes,
         },

@@ -3,7 +3,7 @@
 use crate::chaos::{
     row::{Row, UNNOTICED_MS, row},
     step::{
-        Step::{Break, Fill, Freeze, Moves, Pause, Repeat, Thaw, TurnReadOnly, Writes},
+        ScenarioStep::{Break, Fill, Freeze, Moves, Pause, Repeat, Thaw, TurnReadOnly, Writes},
         Who::{First, Primary},
     },
 };

@@ -7,7 +7,7 @@ use crate::chaos::{
     row::{Row, row},
     step::{
         Load::{Processors, Sessions},
-        Step::{Begin, Hold, Load, Moves, Pause, Signal, Sql, Told, Writes},
+        ScenarioStep::{Begin, Hold, Load, Moves, Pause, Signal, Sql, Told, Writes},
         Who::Primary,
     },
 };

@@ -6,7 +6,7 @@ use crate::chaos::{
     host::Program::{Coordinator, Mysqld},
     row::{Row, row},
     step::{
-        Step::{
+        ScenarioStep::{
             Cut, CutAcknowledgements, CutControl, CutData, Flap, HealNetwork, Isolate, Lose, Moves,
             Pause, Signal, Swept, Writes,
         },

@@ -5,7 +5,7 @@ use crate::chaos::{
     prepared::TAIL_ROW,
     row::{Row, row},
     step::{
-        Step::{
+        ScenarioStep::{
             Begin, BeginAsRoot, Blocked, CutData, HealNetwork, Hold, Isolate, Moves, Pause,
             Repaired, Signal, Sql, Start, Swept, SwitchoverWhenFit, Told, Writes,
         },

@@ -7,7 +7,7 @@ use crate::chaos::{
     host::Program::Mysqld,
     row::{Row, row},
     step::{
-        Step::{Moves, SecondSetMoves, Signal, SwitchoverWhenFit},
+        ScenarioStep::{Moves, SecondSetMoves, Signal, SwitchoverWhenFit},
         Who::{First, Primary, SecondSetPrimary},
     },
 };
