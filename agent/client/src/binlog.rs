@@ -9,7 +9,7 @@ use vt_proto::gtid::GtidSet;
 use vt_wire::{
     binlog::request::{DumpRequest, Intervals},
     command::CommandByte,
-    response::{ERR_BYTE, OK_BYTE},
+    response::{EOF_BYTE, ERR_BYTE, OK_BYTE},
 };
 
 use crate::connection::{Connection, ConnectionError, QUERY_TIME_MAX, within};
@@ -53,17 +53,23 @@ impl BinlogStream {
         &mut self,
         silence_max: Duration,
     ) -> Result<Option<Bytes>, ConnectionError> {
-        let payload = within(silence_max, self.0.payload()).await?;
-        match payload.first() {
-            Some(&OK_BYTE) => Ok(Some(payload.slice(1..))),
-            Some(&ERR_BYTE) => Err(ConnectionError::refused(&payload)),
-            _ => Ok(None),
-        }
+        event_in(&within(silence_max, self.0.payload()).await?)
     }
 
     /// Whether all bytes read from the socket have been consumed.
     pub fn is_drained(&self) -> bool {
         self.0.is_drained()
+    }
+}
+
+fn event_in(payload: &Bytes) -> Result<Option<Bytes>, ConnectionError> {
+    match payload.first() {
+        Some(&OK_BYTE) => Ok(Some(payload.slice(1..))),
+        Some(&EOF_BYTE) => Ok(None),
+        Some(&ERR_BYTE) => Err(ConnectionError::refused(payload)),
+        _ => Err(ConnectionError::Protocol(
+            "a packet of the binary log stream is not an event",
+        )),
     }
 }
 
@@ -94,4 +100,17 @@ fn intervals(set: &GtidSet) -> Vec<Intervals> {
     }
     sources.retain(|source| !source.intervals.is_empty());
     sources
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_eof_packet_ends_the_stream_without_an_error() {
+        let event = |bytes: &'static [u8]| event_in(&Bytes::from_static(bytes));
+        assert_eq!(event(&[OK_BYTE, 7]).unwrap().unwrap(), [7][..]);
+        assert!(event(&[EOF_BYTE, 0, 0, 0, 0]).unwrap().is_none());
+        assert!(event(&[]).is_err() && event(&[1, 7]).is_err());
+    }
 }
